@@ -8215,7 +8215,8 @@ type Entry struct {
 	Created    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created,proto3" json:"created,omitempty"`
 	InUse      bool                   `protobuf:"varint,8,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // open by a client
 	Properties map[string]string      `protobuf:"bytes,9,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Number     uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"` // small decimal id, as Curve's clients want one
+	Number     uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"`          // small decimal id, as Curve's clients want one
+	Incomplete bool                   `protobuf:"varint,200,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // its restore has not finished
 	// Of a medium in a listing with usage, as in Volume.
 	MappedBytes   *int64 `protobuf:"varint,40,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"`
 	Versions      *int32 `protobuf:"varint,41,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
@@ -8322,6 +8323,13 @@ func (x *Entry) GetNumber() uint64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *Entry) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 func (x *Entry) GetMappedBytes() int64 {
@@ -10503,6 +10511,11 @@ type Remote struct {
 	Rate            int64                  `protobuf:"varint,9,opt,name=rate,proto3" json:"rate,omitempty"`                          // bytes a second for each server; 0: no limit
 	ReadOnly        bool                   `protobuf:"varint,10,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // only list, verify and restore
 	Created         *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=created,proto3" json:"created,omitempty"`
+	Profile         string                 `protobuf:"bytes,200,opt,name=profile,proto3" json:"profile,omitempty"`                             // a section of the credentials file
+	Proxy           string                 `protobuf:"bytes,201,opt,name=proxy,proto3" json:"proxy,omitempty"`                                 // the URL of an HTTP proxy
+	VirtualHost     bool                   `protobuf:"varint,202,opt,name=virtual_host,json=virtualHost,proto3" json:"virtual_host,omitempty"` // send requests to BUCKET.HOST
+	Store           string                 `protobuf:"bytes,203,opt,name=store,proto3" json:"store,omitempty"`                                 // only from AddRemote: "found" or "created"
+	Versioned       bool                   `protobuf:"varint,204,opt,name=versioned,proto3" json:"versioned,omitempty"`                        // only from AddRemote: the bucket keeps deleted objects
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -10612,6 +10625,41 @@ func (x *Remote) GetCreated() *timestamppb.Timestamp {
 		return x.Created
 	}
 	return nil
+}
+
+func (x *Remote) GetProfile() string {
+	if x != nil {
+		return x.Profile
+	}
+	return ""
+}
+
+func (x *Remote) GetProxy() string {
+	if x != nil {
+		return x.Proxy
+	}
+	return ""
+}
+
+func (x *Remote) GetVirtualHost() bool {
+	if x != nil {
+		return x.VirtualHost
+	}
+	return false
+}
+
+func (x *Remote) GetStore() string {
+	if x != nil {
+		return x.Store
+	}
+	return ""
+}
+
+func (x *Remote) GetVersioned() bool {
+	if x != nil {
+		return x.Versioned
+	}
+	return false
 }
 
 // CopyState says how current a medium's copy at a remote is.
@@ -11169,6 +11217,7 @@ func (x *RemoteTasks) GetOmittedCode() string {
 type AddRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Existing      bool                   `protobuf:"varint,200,opt,name=existing,proto3" json:"existing,omitempty"` // fail if there is no store at the address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11208,6 +11257,13 @@ func (x *AddRemoteRequest) GetRemote() *Remote {
 		return x.Remote
 	}
 	return nil
+}
+
+func (x *AddRemoteRequest) GetExisting() bool {
+	if x != nil {
+		return x.Existing
+	}
+	return false
 }
 
 type CheckRemoteRequest struct {
@@ -12463,8 +12519,9 @@ func (x *RestoreFromRemoteRequest) GetCluster() string {
 type PruneRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
-	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                // NAME for all its copies, NAME@VERSION or an id
-	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only list them, in notes
+	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                             // NAME for all its copies, NAME@VERSION or an id
+	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`              // only list them, in notes
+	PurgeAfter    *durationpb.Duration   `protobuf:"bytes,200,opt,name=purge_after,json=purgeAfter,proto3" json:"purge_after,omitempty"` // permanently remove from a versioned bucket what has been deleted for so long
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12518,6 +12575,13 @@ func (x *PruneRemoteRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *PruneRemoteRequest) GetPurgeAfter() *durationpb.Duration {
+	if x != nil {
+		return x.PurgeAfter
+	}
+	return nil
 }
 
 type MountRequest struct {
@@ -16692,7 +16756,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x11KeepImportRequest\x12\x1b\n" +
 	"\timport_id\x18\x01 \x01(\tR\bimportId\x12\x16\n" +
 	"\x06medium\x18\x02 \x01(\tR\x06medium\"\x14\n" +
-	"\x12KeepImportResponse\"\xf5\x03\n" +
+	"\x12KeepImportResponse\"\x96\x04\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1b\n" +
@@ -16707,7 +16771,10 @@ const file_atoll_proto_rawDesc = "" +
 	"properties\x18\t \x03(\v2\x1f.atoll.v1.Entry.PropertiesEntryR\n" +
 	"properties\x12\x16\n" +
 	"\x06number\x18\n" +
-	" \x01(\x04R\x06number\x12&\n" +
+	" \x01(\x04R\x06number\x12\x1f\n" +
+	"\n" +
+	"incomplete\x18\xc8\x01 \x01(\bR\n" +
+	"incomplete\x12&\n" +
 	"\fmapped_bytes\x18( \x01(\x03H\x00R\vmappedBytes\x88\x01\x01\x12\x1f\n" +
 	"\bversions\x18) \x01(\x05H\x01R\bversions\x88\x01\x01\x12\x16\n" +
 	"\x06server\x18* \x01(\tR\x06server\x1a=\n" +
@@ -16877,7 +16944,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eGetTaskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"#\n" +
 	"\x11CancelTaskRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xca\x02\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xd6\x03\n" +
 	"\x06Remote\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -16890,7 +16957,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04rate\x18\t \x01(\x03R\x04rate\x12\x1b\n" +
 	"\tread_only\x18\n" +
 	" \x01(\bR\breadOnly\x124\n" +
-	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"\x93\x03\n" +
+	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12\x19\n" +
+	"\aprofile\x18\xc8\x01 \x01(\tR\aprofile\x12\x15\n" +
+	"\x05proxy\x18\xc9\x01 \x01(\tR\x05proxy\x12\"\n" +
+	"\fvirtual_host\x18\xca\x01 \x01(\bR\vvirtualHost\x12\x15\n" +
+	"\x05store\x18\xcb\x01 \x01(\tR\x05store\x12\x1d\n" +
+	"\tversioned\x18\xcc\x01 \x01(\bR\tversioned\"\x93\x03\n" +
 	"\tCopyState\x12\x16\n" +
 	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -16947,9 +17019,10 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05tasks\x18\x01 \x03(\v2\x0e.atoll.v1.TaskR\x05tasks\x12\x14\n" +
 	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x18\n" +
 	"\aomitted\x18\x03 \x01(\x05R\aomitted\x12!\n" +
-	"\fomitted_code\x18\x04 \x01(\tR\vomittedCode\"<\n" +
+	"\fomitted_code\x18\x04 \x01(\tR\vomittedCode\"Y\n" +
 	"\x10AddRemoteRequest\x12(\n" +
-	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\"T\n" +
+	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x1b\n" +
+	"\bexisting\x18\xc8\x01 \x01(\bR\bexisting\"T\n" +
 	"\x12CheckRemoteRequest\x12(\n" +
 	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x14\n" +
 	"\x05probe\x18\x02 \x01(\tR\x05probe\"\x15\n" +
@@ -17032,11 +17105,13 @@ const file_atoll_proto_rawDesc = "" +
 	"redundancy\x18\x06 \x01(\tR\n" +
 	"redundancy\x12\x12\n" +
 	"\x04rate\x18\a \x01(\x03R\x04rate\x12\x18\n" +
-	"\acluster\x18\b \x01(\tR\acluster\"]\n" +
+	"\acluster\x18\b \x01(\tR\acluster\"\x9a\x01\n" +
 	"\x12PruneRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x95\x01\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12;\n" +
+	"\vpurge_after\x18\xc8\x01 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"purgeAfter\"\x95\x01\n" +
 	"\fMountRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
@@ -17856,293 +17931,294 @@ var file_atoll_proto_depIdxs = []int32{
 	180, // 113: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	166, // 114: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
 	255, // 115: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	194, // 116: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	256, // 117: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	255, // 118: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	255, // 119: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	256, // 120: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	201, // 121: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	255, // 122: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	202, // 123: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	202, // 124: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	202, // 125: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	202, // 126: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	202, // 127: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	255, // 128: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	12,  // 129: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	209, // 130: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	212, // 131: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	255, // 132: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	256, // 133: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	255, // 134: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	256, // 135: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	213, // 136: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	256, // 137: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	213, // 138: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	256, // 139: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	227, // 140: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	228, // 141: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	254, // 142: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	256, // 143: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	255, // 144: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	228, // 145: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 146: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	235, // 147: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	255, // 148: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	238, // 149: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	255, // 150: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	238, // 151: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	241, // 152: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	255, // 153: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	241, // 154: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	256, // 155: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 156: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 157: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 158: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 159: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 160: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 161: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 162: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 163: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 164: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 165: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 166: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 167: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 168: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 169: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 170: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 171: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 172: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 173: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 174: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 175: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 176: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 177: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 178: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 179: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 180: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 181: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 182: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 183: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 184: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 185: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 186: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 187: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 188: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 189: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 190: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 191: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 192: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 193: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 194: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 195: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 196: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 197: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 198: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 199: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 200: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 201: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 202: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 203: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 204: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 205: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 206: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 207: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 208: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 209: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 210: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 211: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 212: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 213: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 214: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 215: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 216: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 217: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 218: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 219: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 220: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 221: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 222: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 223: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 224: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 225: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 226: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 227: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 228: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 229: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 230: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 231: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 232: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 233: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	169, // 234: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	170, // 235: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	172, // 236: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	174, // 237: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	175, // 238: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	177, // 239: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	178, // 240: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	181, // 241: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	183, // 242: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	184, // 243: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	186, // 244: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	188, // 245: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	190, // 246: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	191, // 247: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	192, // 248: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	193, // 249: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	195, // 250: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	197, // 251: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	214, // 252: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	215, // 253: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	217, // 254: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	218, // 255: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	219, // 256: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	220, // 257: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	221, // 258: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	223, // 259: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	225, // 260: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	229, // 261: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	231, // 262: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	233, // 263: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	199, // 264: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	203, // 265: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	205, // 266: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	207, // 267: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	210, // 268: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	236, // 269: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	239, // 270: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 271: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 272: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 273: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 274: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	242, // 275: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	244, // 276: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 277: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 278: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 279: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 280: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 281: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 282: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 283: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 284: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 285: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 286: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 287: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 288: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 289: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 290: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 291: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 292: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 293: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 294: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 295: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 296: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 297: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 298: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 299: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 300: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 301: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 302: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 303: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 304: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 305: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 306: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 307: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 308: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 309: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 310: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 311: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 312: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 313: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 314: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 315: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 316: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 317: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 318: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 319: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 320: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 321: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 322: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 323: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 324: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 325: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 326: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 327: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 328: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 329: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 330: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 331: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 332: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 333: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 334: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 335: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 336: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 337: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 338: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 339: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 340: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 341: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 342: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 343: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 344: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 345: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 346: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 347: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 348: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 349: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 350: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 351: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 352: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 353: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 354: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 355: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	171, // 356: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	173, // 357: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 358: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	176, // 359: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 360: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 361: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	182, // 362: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	179, // 363: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	185, // 364: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	187, // 365: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	189, // 366: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 367: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 368: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 369: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	194, // 370: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	196, // 371: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	198, // 372: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	213, // 373: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	216, // 374: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	213, // 375: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	213, // 376: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	213, // 377: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	213, // 378: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	222, // 379: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	224, // 380: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	226, // 381: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	230, // 382: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	232, // 383: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	234, // 384: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	200, // 385: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	204, // 386: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	206, // 387: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	208, // 388: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	211, // 389: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	237, // 390: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	240, // 391: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 392: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 393: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 394: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 395: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	243, // 396: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	245, // 397: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	277, // [277:398] is the sub-list for method output_type
-	156, // [156:277] is the sub-list for method input_type
-	156, // [156:156] is the sub-list for extension type_name
-	156, // [156:156] is the sub-list for extension extendee
-	0,   // [0:156] is the sub-list for field type_name
+	256, // 116: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	194, // 117: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	256, // 118: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	255, // 119: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	255, // 120: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	256, // 121: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	201, // 122: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	255, // 123: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	202, // 124: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	202, // 125: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	202, // 126: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	202, // 127: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	202, // 128: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	255, // 129: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 130: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	209, // 131: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	212, // 132: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	255, // 133: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	256, // 134: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	255, // 135: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	256, // 136: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	213, // 137: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	256, // 138: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	213, // 139: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	256, // 140: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	227, // 141: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	228, // 142: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	254, // 143: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	256, // 144: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	255, // 145: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	228, // 146: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 147: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	235, // 148: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	255, // 149: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	238, // 150: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	255, // 151: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	238, // 152: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	241, // 153: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	255, // 154: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	241, // 155: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	256, // 156: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 157: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 158: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 159: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 160: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 161: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 162: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 163: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 164: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 165: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 166: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 167: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 168: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 169: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 170: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 171: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 172: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 173: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 174: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 175: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 176: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 177: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 178: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 179: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 180: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 181: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 182: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 183: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 184: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 185: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 186: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 187: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 188: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 189: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 190: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 191: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 192: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 193: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 194: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 195: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 196: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 197: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 198: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 199: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 200: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 201: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 202: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 203: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 204: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 205: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 206: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 207: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 208: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 209: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 210: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 211: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 212: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 213: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 214: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 215: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 216: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 217: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 218: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 219: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 220: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 221: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 222: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 223: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 224: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 225: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 226: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 227: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 228: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 229: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 230: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 231: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 232: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 233: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 234: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	169, // 235: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	170, // 236: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	172, // 237: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	174, // 238: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	175, // 239: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	177, // 240: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	178, // 241: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	181, // 242: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	183, // 243: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	184, // 244: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	186, // 245: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	188, // 246: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	190, // 247: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	191, // 248: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	192, // 249: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	193, // 250: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	195, // 251: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	197, // 252: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	214, // 253: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	215, // 254: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	217, // 255: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	218, // 256: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	219, // 257: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	220, // 258: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	221, // 259: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	223, // 260: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	225, // 261: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	229, // 262: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	231, // 263: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	233, // 264: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	199, // 265: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	203, // 266: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	205, // 267: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	207, // 268: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	210, // 269: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	236, // 270: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	239, // 271: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 272: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 273: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 274: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 275: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	242, // 276: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	244, // 277: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 278: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 279: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 280: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 281: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 282: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 283: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 284: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 285: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 286: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 287: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 288: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 289: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 290: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 291: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 292: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 293: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 294: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 295: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 296: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 297: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 298: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 299: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 300: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 301: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 302: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 303: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 304: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 305: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 306: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 307: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 308: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 309: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 310: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 311: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 312: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 313: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 314: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 315: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 316: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 317: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 318: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 319: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 320: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 321: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 322: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 323: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 324: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 325: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 326: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 327: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 328: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 329: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 330: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 331: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 332: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 333: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 334: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 335: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 336: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 337: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 338: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 339: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 340: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 341: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 342: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 343: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 344: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 345: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 346: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 347: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 348: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 349: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 350: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 351: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 352: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 353: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 354: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 355: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 356: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	171, // 357: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	173, // 358: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 359: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	176, // 360: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 361: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 362: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	182, // 363: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	179, // 364: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	185, // 365: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	187, // 366: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	189, // 367: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 368: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 369: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 370: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	194, // 371: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	196, // 372: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	198, // 373: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	213, // 374: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	216, // 375: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	213, // 376: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	213, // 377: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	213, // 378: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	213, // 379: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	222, // 380: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	224, // 381: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	226, // 382: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	230, // 383: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	232, // 384: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	234, // 385: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	200, // 386: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	204, // 387: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	206, // 388: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	208, // 389: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	211, // 390: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	237, // 391: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	240, // 392: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 393: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 394: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 395: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 396: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	243, // 397: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	245, // 398: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	278, // [278:399] is the sub-list for method output_type
+	157, // [157:278] is the sub-list for method input_type
+	157, // [157:157] is the sub-list for extension type_name
+	157, // [157:157] is the sub-list for extension extendee
+	0,   // [0:157] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
