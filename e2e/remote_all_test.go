@@ -65,7 +65,7 @@ func awaitDescription(t *testing.T, config objstore.Config, o remote.Options, te
 
 // A cluster comes back from an unencrypted store. The cases follow each other.
 func TestRemoteRestoreAll(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
 	old, fresh, store := startServer(t), startServer(t), filepath.Join(tempDir(t), "store")
 	for _, s := range []*server{old, fresh} {

@@ -22,7 +22,8 @@ func resumable(j catalog.RemoteJob) bool {
 // remote and rate. It returns ErrNotExist if there is none.
 func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.RemoteJob) (catalog.RemoteJob, error) {
 	for id, failed := range cat.State().RemoteJobs {
-		if failed.Medium != want.Medium || failed.CopyID != want.CopyID || !failed.Active() && !resumable(failed) {
+		same := failed.Medium == want.Medium && failed.CopyID == want.CopyID && failed.Versions == want.Versions
+		if !same || !failed.Active() && !resumable(failed) {
 			continue
 		}
 		primary := Primary(ctx, cat, want.Medium)

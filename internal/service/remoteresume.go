@@ -21,7 +21,7 @@ func (b *Backend) resumeRestore(ctx context.Context, q *atollv1.RestoreFromRemot
 			return false, err
 		}
 	}
-	j, err := offsite.ResumeRestore(ctx, b.cat, catalog.RemoteJob{Remote: q.Remote, Medium: id, Name: rec.Name, CopyID: c.ID, Rate: q.Rate})
+	j, err := offsite.ResumeRestore(ctx, b.cat, catalog.RemoteJob{Remote: q.Remote, Medium: id, Name: rec.Name, CopyID: c.ID, Rate: q.Rate, Versions: q.Versions})
 	if err != nil {
 		return false, unlessMissing(err)
 	}
