@@ -58,11 +58,48 @@ func AtMirrorVersion[T any](ctx context.Context, v *Set, rec catalog.Medium, ope
 	return out, fmt.Errorf("the current version of %s is missing: %v: %w", naming.Called(rec), err, atoll.ErrUnavailable)
 }
 
-// openMirror opens the current version of a mirrored file system or database.
+// openMirror opens the current version of a mirrored file system or database. The handle keeps that
+// version while the mirror follows, and ends when the medium becomes writable.
 func (v *Set) openMirror(ctx context.Context, rec catalog.Medium) (*EngineHandle, error) {
-	return AtMirrorVersion(ctx, v, rec, func(number uint64) (*EngineHandle, error) {
+	version, err := AtMirrorVersion(ctx, v, rec, func(number uint64) (*EngineHandle, error) {
 		return v.OpenEngine(ctx, rec, strconv.FormatUint(number, 10))
 	})
+	if err != nil {
+		return nil, err
+	}
+	watching, end := context.WithCancel(context.Background())
+	h := *version
+	h.Ended, h.Leave = watching.Done(), func() {
+		end()
+		version.Leave()
+	}
+	go func() { // It ends with the handle or its engine, and so may outlive the set's own goroutines.
+		defer end()
+		for changed := v.cat.Changed(); v.follows(watching, settings.Mirror.Of(rec)); changed = v.cat.Changed() {
+			select {
+			case <-changed:
+			case <-version.Ended:
+				return
+			case <-watching.Done():
+				return
+			}
+		}
+	}()
+	return &h, nil
+}
+
+// follows returns false if a mirror is known to have been promoted or removed.
+func (v *Set) follows(ctx context.Context, mirror string) bool {
+	if v.cat.State().Mirrors[mirror].Role == catalog.MirrorFollower {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	defer cancel()
+	m, err := v.cat.Mirror(ctx, mirror) // The state may lag.
+	if err != nil {
+		return !errors.Is(err, atoll.ErrNotExist)
+	}
+	return m.Role == catalog.MirrorFollower || m.Role == catalog.MirrorPromoting
 }
 
 // FollowMirror opens the current version of a mirrored file system or database. The handle ends

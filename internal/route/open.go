@@ -88,7 +88,7 @@ type Local struct {
 // that are withdrawn later do not close what was opened.
 func (rt *Router) Open(ctx context.Context, r Request) (*Local, *Remote, error) {
 	for { // The loop ends with ctx, because the lookup then fails.
-		if local, remote, err := rt.findAndOpen(ctx, r); !errors.Is(err, mediaset.ErrRenamed) {
+		if local, remote, err := rt.findAndOpen(ctx, r); !errors.Is(err, mediaset.ErrRenamed) && !errors.Is(err, errRoleChanging) {
 			return local, remote, err
 		}
 	}
@@ -106,6 +106,9 @@ func (rt *Router) findAndOpen(ctx context.Context, r Request) (*Local, *Remote, 
 	local, remote, err := rt.openAtPrimary(ctx, rec, r)
 	if errors.Is(err, atoll.ErrNotExist) && r.ID == 0 && rt.Renamed(ctx, rec) { // Another medium may have replaced it.
 		err = mediaset.ErrRenamed
+	}
+	if rt.awaitRoleChange(ctx, rec.ID, err) {
+		err = errRoleChanging
 	}
 	return local, remote, err
 }

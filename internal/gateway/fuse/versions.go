@@ -109,6 +109,9 @@ func (r *raw) done() {
 // version is of for the root of the version that a name means now.
 func (r *raw) version(name string) (*raw, error) {
 	p := r.past
+	if p == nil { // The kernel knows the directory from before a demotion.
+		return nil, fs.ErrStale
+	}
 	number, err := p.Find(name)
 	if err != nil {
 		return nil, err
@@ -278,6 +281,9 @@ func (r *raw) lookupVersion(name string, out *gofuse.EntryOut) gofuse.Status {
 
 // readHall lists the versions.
 func (r *raw) readHall(offset uint64, add func(gofuse.DirEntry) bool) gofuse.Status {
+	if r.past == nil { // The kernel knows the directory from before a demotion.
+		return gofuse.Status(syscall.ESTALE)
+	}
 	r.past.read.Store(true)
 	names := append([]string{".", ".."}, r.past.List()...)
 	for i := int(min(offset, uint64(len(names)))); i < len(names); i++ {

@@ -297,9 +297,11 @@ func (f *FS) Resume(id uint64, o ClientOptions, recall func()) (c *Client, misse
 	defer f.exit()
 	if f.opts.ReadOnly {
 		if id == 0 || id != f.versionID() {
-			return nil, nil, ErrNoSession
+			if missed, err = f.missedInVersion(id, o.Session.Owner); err != nil {
+				return nil, nil, err
+			}
 		}
-		return f.Attach(o), nil, nil
+		return f.Attach(o), missed, nil
 	}
 	if c, err = f.unpark(id, o); err != nil {
 		return nil, nil, err

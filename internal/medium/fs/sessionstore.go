@@ -280,8 +280,23 @@ func (f *FS) saveSessions() error {
 	return f.index.sync()
 }
 
+// missedInVersion returns the changes that a session has missed, if this version is the state in which
+// it was parked. That is so when a mirror is demoted, whose mounts then go on read-only.
+func (f *FS) missedInVersion(id uint64, owner string) ([]Change, error) {
+	v, err := f.index.get([]byte{keySessions})
+	if err != nil && err != ErrNotExist {
+		return nil, err
+	}
+	r, err := decodeSessions(v)
+	i := slices.IndexFunc(r.list, func(s storedSession) bool { return s.id == id && s.owner == owner })
+	if err != nil || r.medium != f.opts.Medium || i < 0 {
+		return nil, ErrNoSession
+	}
+	return r.list[i].missed, nil
+}
+
 // loadSessions parks the sessions that remain from when the file system was last open, and returns the inodes that may
-// still get a name. It removes the record, so that no version has it.
+// still get a name. It removes the record, so that no later version has it.
 func (f *FS) loadSessions() (temps []uint64, err error) {
 	v, err := f.index.get([]byte{keySessions})
 	if err == ErrNotExist {
