@@ -23,6 +23,7 @@ type Mirrors interface {
 	RemoveMirror(ctx context.Context, r *atollv1.RemoveMirrorRequest) (*atollv1.RemoveMirrorResponse, error)
 	ShareMirror(ctx context.Context, r *atollv1.ShareMirrorRequest) (*atollv1.ShareMirrorResponse, error)
 	ExchangeMirror(ctx context.Context, r *atollv1.ExchangeMirrorRequest) (*atollv1.ExchangeMirrorResponse, error)
+	ReportMirror(ctx context.Context, r *atollv1.ReportMirrorRequest) (*atollv1.ReportMirrorResponse, error)
 	StepMirror(ctx context.Context, r *atollv1.StepMirrorRequest) (*atollv1.StepMirrorResponse, error)
 	// GetMirrorPages calls send with the answers in order and ends with its first error. send
 	// does not keep its argument.

@@ -59,6 +59,9 @@ type Mirror struct {
 	// a snapshot that the operator has had saved, and that the source's may replace.
 	Diverged bool   `json:"diverged,omitempty"`
 	Kept     string `json:"kept,omitempty"`
+	// Conflict is the result of the last comparison of both clusters. It is only shown, and the next
+	// comparison restores it if an older server drops it.
+	Conflict MirrorConflict `json:"conflict,omitempty"`
 
 	// Copied is the time of the newest snapshot that both clusters have had; Bytes were received for it.
 	Copied time.Time `json:"copied,omitzero"`

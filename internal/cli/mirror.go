@@ -114,6 +114,8 @@ func (a *App) printMirrors(all []*atollv1.Mirror) {
 			copied = client.Ago(m.Copied.AsTime())
 		}
 		switch {
+		case m.Problem != nil:
+			state = strings.TrimPrefix(m.Problem.Code, "mirror-")
 		case m.Diverged:
 			state = "diverged"
 		case m.Error != "":
@@ -125,12 +127,22 @@ func (a *App) printMirrors(all []*atollv1.Mirror) {
 	}
 	a.Table([]string{"NAME", "ROLE", "REMOTE", "EVERY", "COPIED", "STATE", "MEDIA"}, rows)
 	for _, m := range all {
-		if m.Error != "" {
-			fmt.Fprintf(a.Out, "\n%s: %s\n", m.Name, client.Printable(m.Error))
+		a.printMirrorTrouble(m.Problem.GetText(), m.Problem.GetFix())
+		if m.Error != "" && m.Error != m.Problem.GetText() {
+			a.printMirrorTrouble(m.Name+": "+m.Error, m.Hint)
 		}
-		if m.Hint != "" {
-			fmt.Fprintln(a.Out, client.Printable(m.Hint))
-		}
+	}
+}
+
+// printMirrorTrouble prints a paragraph with what is wrong and what to do, unless text is empty.
+func (a *App) printMirrorTrouble(text, fix string) {
+	if text == "" {
+		return
+	}
+	fmt.Fprintln(a.Out)
+	a.Wrapped("", client.Printable(text))
+	if fix != "" {
+		a.Wrapped("  → ", client.Printable(fix))
 	}
 }
 
@@ -149,6 +161,9 @@ func (a *App) mirrorAction(call func(context.Context, *api.Client, string) (*ato
 
 func (a *App) printSynced(m *atollv1.Mirror) {
 	fmt.Fprintf(a.Out, "mirror %s is up to date; its last transfer was %s\n", m.Name, a.Size(m.ReceivedBytes))
+	if m.Problem != nil {
+		a.Hint("%s; %s", m.Problem.Text, m.Problem.Fix)
+	}
 }
 
 func (a *App) mirrorSync() *cobra.Command {

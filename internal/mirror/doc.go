@@ -25,4 +25,6 @@
 //	MR6  Progress counts only from the medium's newest primary that has begun to receive.
 //	MR7  A record that is behind its media, after a restore of the catalog, neither makes a part of a
 //	    transfer writable nor discards what clients wrote before a demotion (marks.go) or after a promotion.
+//	MR8  A conflict is judged from both records as they were at one moment, and enters each only if its
+//	    role and current snapshot are still those (conflict.go). No decision about data depends on it.
 package mirror

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,7 +39,7 @@ func (g *Manager) SyncMirror(ctx context.Context, r *atollv1.SyncMirrorRequest) 
 	if err != nil {
 		return nil, err
 	}
-	return g.describeNow(ctx, m)
+	return g.describeCompared(ctx, m)
 }
 
 // sync brings a follower up to date with all that the other cluster had when it was called, and records the outcome.
@@ -60,6 +61,9 @@ func (g *Manager) sync(ctx context.Context, m catalog.Mirror, restart bool) erro
 func (g *Manager) recordOutcome(ctx context.Context, m catalog.Mirror, outcome error) {
 	if ctx.Err() != nil {
 		return
+	}
+	if errors.Is(outcome, errHasProblem) {
+		outcome = nil
 	}
 	_, err := g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
 		if now.Role != m.Role || !now.Since.Equal(m.Since) {
@@ -92,8 +96,14 @@ func (g *Manager) catchUp(ctx context.Context, m catalog.Mirror, p *peer, restar
 			return err
 		}
 		restart = false
-		if !worthReceiving(m, offer) {
+		if offer.Newest == "" || offer.Newest == offer.Base {
 			return nil
+		}
+		if !worthReceiving(m, offer) {
+			if current, err := g.recordConflict(ctx, m, revision(m), catalog.MirrorDiverged); err != nil || current {
+				return cmp.Or(err, errBothChanged(m))
+			}
+			continue // Another server has received a snapshot meanwhile.
 		}
 		if err := g.accept(ctx, m, offer); err != nil {
 			now, _ := g.find(ctx, m.Name, m.ID)
@@ -129,10 +139,7 @@ func pendingID(m catalog.Mirror) string {
 
 // exchange completes q with the snapshots that this cluster has, and sends it to the other one.
 func (p *peer) exchange(ctx context.Context, m catalog.Mirror, q *atollv1.ExchangeMirrorRequest) (*atollv1.ExchangeMirrorResponse, error) {
-	q.Name, q.Id, q.Interval = m.Name, m.ID, durationpb.New(m.Interval)
-	for _, s := range m.Snapshots {
-		q.Have = append(q.Have, s.ID)
-	}
+	q.Name, q.Id, q.Interval, q.Have = m.Name, m.ID, durationpb.New(m.Interval), snapshotIDs(m)
 	offer, err := ask(ctx, p, mirrorClient.ExchangeMirror, q)
 	if err != nil {
 		return nil, p.explainMissing(m, err)
@@ -143,12 +150,9 @@ func (p *peer) exchange(ctx context.Context, m catalog.Mirror, q *atollv1.Exchan
 	return offer, nil
 }
 
-// worthReceiving reports whether the other cluster has something for a follower. A cluster that is not
+// worthReceiving reports whether a follower takes a snapshot that it lacks. A cluster that is not
 // the source qualifies only if it is ahead, or the operator has chosen it.
 func worthReceiving(m catalog.Mirror, offer *atollv1.ExchangeMirrorResponse) bool {
-	if offer.Newest == "" || offer.Newest == offer.Base {
-		return false
-	}
 	return offer.Role == string(catalog.MirrorSource) || offer.Base == m.Current().ID || m.Kept != "" && m.Kept == m.Current().ID
 }
 
@@ -204,6 +208,9 @@ func (g *Manager) accept(ctx context.Context, m catalog.Mirror, offer *atollv1.E
 		now.Snapshots = []catalog.MirrorSnapshot{{ID: offer.Newest, Time: now.Pending.Time, Versions: versions}}
 		now.Full = now.Full && now.Pending.Base != ""
 		now.Copied, now.Bytes, now.Pending, now.Kept, now.GivenUp = now.Pending.Time, pendingBytes(*now), nil, "", ""
+		if now.Conflict == catalog.MirrorDiverged {
+			now.Conflict = ""
+		}
 		return nil
 	})
 	return err
@@ -239,8 +246,18 @@ func (g *Manager) diverged(ctx context.Context, m catalog.Mirror, base string) (
 	return slices.Contains(differs, true), err
 }
 
+// errHasProblem marks a refusal that the mirror's problem already shows, so that it is no failed copy.
+var errHasProblem = fmt.Errorf("%w", atoll.ErrConflict)
+
+// errBothChanged refuses to choose between two followers.
+func errBothChanged(m catalog.Mirror) error {
+	return api.WithHint(fmt.Errorf("mirror %q has diverged, and neither cluster is its source: %w", m.Name, errHasProblem),
+		fmt.Sprintf("run %q in the cluster whose data you want, then %q in the other, which keeps its own as versions",
+			"atoll mirror promote "+m.Name+" --force", "atoll mirror resync "+m.Name))
+}
+
 func errDiverged(m catalog.Mirror) error {
-	return api.WithHint(fmt.Errorf("mirror %q has diverged: this cluster has changes that the other one lacks: %w", m.Name, atoll.ErrConflict),
+	return api.WithHint(fmt.Errorf("mirror %q has diverged: this cluster has changes that the other one lacks: %w", m.Name, errHasProblem),
 		fmt.Sprintf("to go on with the other cluster's data, run %q here, which keeps this cluster's as versions; to go on with this cluster's, run %q there, %q here, and %q there",
 			"atoll mirror resync "+m.Name, "atoll mirror demote "+m.Name, "atoll mirror promote "+m.Name+" --force", "atoll mirror resync "+m.Name))
 }

@@ -135,6 +135,13 @@ func (g *Manager) describe(ctx context.Context, m catalog.Mirror) (*atollv1.Mirr
 	out := &atollv1.Mirror{
 		Name: m.Name, Id: m.ID, Role: string(m.Role), Peer: m.Peer, Remote: remote.Name, Interval: durationpb.New(m.Interval),
 		Snapshot: m.Current().ID, ReceivedBytes: m.Bytes, PendingBytes: pendingBytes(m), Diverged: m.Diverged, Error: m.Error, Hint: m.Hint,
+		Snapshots: snapshotIDs(m), Revision: revision(m),
+	}
+	if p, ok := m.Problem(); ok {
+		out.Problem = &atollv1.Problem{Code: p.Code, Severity: string(p.Severity), Object: p.Object, Text: p.Text, Fix: p.Fix}
+		if out.Error == "" { // Older clients know only these fields.
+			out.Error, out.Hint = p.Text, p.Fix
+		}
 	}
 	if !m.Copied.IsZero() {
 		out.Copied = timestamppb.New(m.Copied)

@@ -60,6 +60,7 @@ func (g *Manager) changeRole(ctx context.Context, m catalog.Mirror, during catal
 				return fmt.Errorf("another command has changed mirror %q meanwhile: %w", m.Name, atoll.ErrConflict)
 			}
 			finish(m)
+			m.Conflict = conflictAfter(m.Conflict, m.Role)
 			return nil
 		})
 	}
@@ -141,7 +142,10 @@ func (g *Manager) PromoteMirror(ctx context.Context, r *atollv1.PromoteMirrorReq
 	if err != nil {
 		return nil, err
 	}
-	return g.describeNow(ctx, m)
+	if r.Force {
+		return g.describeNow(ctx, m)
+	}
+	return g.describeCompared(ctx, m)
 }
 
 func (g *Manager) promote(ctx context.Context, m catalog.Mirror, force bool) (err error) {
@@ -170,9 +174,7 @@ func (g *Manager) promote(ctx context.Context, m catalog.Mirror, force bool) (er
 				return nil, err
 			}
 			if theirs.Snapshot != "" && m.Snapshot(theirs.Snapshot).ID == "" {
-				return nil, api.WithHint(fmt.Errorf("mirror %q has diverged: remote %q has changes that this cluster lacks: %w", m.Name, p.remote.Name, atoll.ErrConflict),
-					fmt.Sprintf("run %q in the cluster whose data you want, then %q in the other, which keeps its own as versions",
-						"atoll mirror promote "+m.Name+" --force", "atoll mirror resync "+m.Name))
+				return nil, errBothChanged(m)
 			}
 		}
 		_, err := g.align(ctx, m)
@@ -216,7 +218,7 @@ func (g *Manager) ResyncMirror(ctx context.Context, r *atollv1.ResyncMirrorReque
 		}
 	}
 	if err == nil {
-		out.Mirror, err = g.describeNow(ctx, m)
+		out.Mirror, err = g.describeCompared(ctx, m)
 	}
 	if err != nil {
 		return nil, err

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/retry"
@@ -35,6 +34,7 @@ func (g *Manager) Run(ctx context.Context) {
 					running[m.ID] = cancel
 					// The loops are separate, so that a transfer or an unreachable cluster does not delay maintenance.
 					wg.Go(func() { g.repeat(ctx, m, contactKey, g.contact) })
+					wg.Go(func() { g.repeat(ctx, m, revision, g.watch) })
 					wg.Go(func() { g.repeat(ctx, m, g.maintenanceKey, g.maintain) })
 				}
 			}
@@ -96,42 +96,12 @@ func (g *Manager) repeat(ctx context.Context, m catalog.Mirror, key func(catalog
 // contactKey returns a key that changes when the other cluster must be contacted immediately.
 func contactKey(m catalog.Mirror) string { return fmt.Sprint(m.Role, m.Since, m.Interval, m.Kept) }
 
-// contact syncs a follower. For a source, it checks that the other cluster can follow.
+// contact syncs a follower.
 func (g *Manager) contact(ctx context.Context, m catalog.Mirror) (time.Duration, error) {
-	switch m.Role {
-	case catalog.MirrorFollower:
-		return m.Interval, g.sync(ctx, m, false)
-	case catalog.MirrorSource:
-		if _, ok := remoteOf(g.cat.State(), m); ok {
-			err := g.checkFollower(ctx, m)
-			g.recordOutcome(ctx, m, err)
-			return min(m.Interval, DefaultInterval), err
-		}
+	if m.Role != catalog.MirrorFollower {
+		return m.Interval, nil
 	}
-	return MinInterval, nil
-}
-
-// checkFollower returns what keeps the other cluster from following this one.
-func (g *Manager) checkFollower(ctx context.Context, m catalog.Mirror) error {
-	p, err := g.peerOf(m)
-	if err != nil {
-		return err
-	}
-	defer p.close()
-	theirs, err := p.side(ctx, m)
-	switch {
-	case errors.Is(err, atoll.ErrNotExist) && m.Current().ID == "": // The mirror is being created.
-		return nil
-	case err != nil:
-		return err
-	case theirs.Role == string(catalog.MirrorSource):
-		return api.WithHint(fmt.Errorf("mirror %q is writable both here and at remote %q: %w", m.Name, p.remote.Name, atoll.ErrConflict),
-			fmt.Sprintf("in the cluster that is to give way, run %q and %q, which keeps its data as versions", "atoll mirror demote "+m.Name, "atoll mirror resync "+m.Name))
-	case theirs.Diverged:
-		return api.WithHint(fmt.Errorf("mirror %q has diverged at remote %q: %w", m.Name, p.remote.Name, atoll.ErrConflict),
-			fmt.Sprintf("%q in that cluster shows the choices", "atoll mirror ls "+m.Name))
-	}
-	return nil
+	return m.Interval, g.sync(ctx, m, false)
 }
 
 // maintenanceKey returns a key that changes when there may be something for maintain to do.

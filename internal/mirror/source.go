@@ -38,6 +38,9 @@ import (
 // newest snapshot. A stream that ends without done is resumed from the end of its last whole batch.
 // The pages of a file system or database are those of the volume that it lies in, so a follower
 // refuses a format level above its own.
+//
+// In either role, a cluster that has a remote for the other reads that one's side with ListMirrors. If
+// it shows another problem than the two sides have, the caller corrects it with ReportMirror.
 
 const (
 	// batchBytes and batchExtents bound one message of pages.

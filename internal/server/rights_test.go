@@ -159,6 +159,7 @@ func TestRights(t *testing.T) {
 		{false, false, &atollv1.RemoveMirrorRequest{}},
 		{false, false, &atollv1.ShareMirrorRequest{}},
 		{false, false, &atollv1.ExchangeMirrorRequest{}},
+		{false, false, &atollv1.ReportMirrorRequest{}},
 		{false, false, &atollv1.GetMirrorPagesRequest{}},
 		{false, false, &atollv1.StepMirrorRequest{}},
 		{true, true, &atollv1.GetCapacityRequest{}},

@@ -135,6 +135,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.MirrorServiceRemoveMirrorProcedure, who: admins},
 		{procedure: rpcs.MirrorServiceShareMirrorProcedure, who: admins},
 		{procedure: rpcs.MirrorServiceExchangeMirrorProcedure, who: admins},
+		{procedure: rpcs.MirrorServiceReportMirrorProcedure, who: admins},
 		{procedure: rpcs.MirrorServiceStepMirrorProcedure, who: admins},
 		{procedure: rpcs.MirrorServiceGetMirrorPagesProcedure, who: admins},
 

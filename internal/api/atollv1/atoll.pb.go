@@ -13270,8 +13270,11 @@ type Mirror struct {
 	ReceivedBytes int64                  `protobuf:"varint,10,opt,name=received_bytes,json=receivedBytes,proto3" json:"received_bytes,omitempty"` // for that snapshot, by a follower
 	PendingBytes  int64                  `protobuf:"varint,11,opt,name=pending_bytes,json=pendingBytes,proto3" json:"pending_bytes,omitempty"`    // received of the next one
 	Diverged      bool                   `protobuf:"varint,12,opt,name=diverged,proto3" json:"diverged,omitempty"`                                // it has changes that the source lacks, and waits for ResyncMirror
-	Error         string                 `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`                                       // why the last attempt failed
+	Error         string                 `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`                                       // why the last attempt failed, or else the problem's text
 	Hint          string                 `protobuf:"bytes,14,opt,name=hint,proto3" json:"hint,omitempty"`
+	Problem       *Problem               `protobuf:"bytes,210,opt,name=problem,proto3" json:"problem,omitempty"`     // mirror-split-brain, mirror-no-source or mirror-diverged
+	Snapshots     []string               `protobuf:"bytes,211,rep,name=snapshots,proto3" json:"snapshots,omitempty"` // IDs of all snapshots here, oldest first
+	Revision      string                 `protobuf:"bytes,212,opt,name=revision,proto3" json:"revision,omitempty"`   // changes with the role and the newest snapshot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13400,6 +13403,27 @@ func (x *Mirror) GetError() string {
 func (x *Mirror) GetHint() string {
 	if x != nil {
 		return x.Hint
+	}
+	return ""
+}
+
+func (x *Mirror) GetProblem() *Problem {
+	if x != nil {
+		return x.Problem
+	}
+	return nil
+}
+
+func (x *Mirror) GetSnapshots() []string {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *Mirror) GetRevision() string {
+	if x != nil {
+		return x.Revision
 	}
 	return ""
 }
@@ -14433,6 +14457,110 @@ func (x *ExchangeMirrorResponse) GetFresh() bool {
 	return false
 }
 
+type ReportMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Revision      string                 `protobuf:"bytes,3,opt,name=revision,proto3" json:"revision,omitempty"` // of the answering cluster's side; the report is ignored if that has changed
+	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`   // its code; empty for none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportMirrorRequest) Reset() {
+	*x = ReportMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[222]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportMirrorRequest) ProtoMessage() {}
+
+func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[222]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
+func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{222}
+}
+
+func (x *ReportMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+type ReportMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportMirrorResponse) Reset() {
+	*x = ReportMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[223]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportMirrorResponse) ProtoMessage() {}
+
+func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[223]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
+func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{223}
+}
+
 type GetMirrorPagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -14447,7 +14575,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14459,7 +14587,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14472,7 +14600,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -14530,7 +14658,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14542,7 +14670,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14555,7 +14683,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -14600,7 +14728,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14612,7 +14740,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14625,7 +14753,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -14679,7 +14807,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14691,7 +14819,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14704,7 +14832,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -14725,7 +14853,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14737,7 +14865,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14750,7 +14878,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -14788,7 +14916,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14800,7 +14928,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14813,7 +14941,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -14871,7 +14999,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14883,7 +15011,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14896,7 +15024,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -14933,7 +15061,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14945,7 +15073,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14958,7 +15086,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *Key) GetKey() []byte {
@@ -15009,7 +15137,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15021,7 +15149,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15034,7 +15162,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -15084,7 +15212,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15096,7 +15224,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15109,7 +15237,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -15156,7 +15284,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15168,7 +15296,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15181,7 +15309,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -15244,7 +15372,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15256,7 +15384,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15269,7 +15397,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -15302,7 +15430,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15314,7 +15442,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15327,7 +15455,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -15345,7 +15473,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15357,7 +15485,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15370,7 +15498,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 type AddNodeResponse struct {
@@ -15383,7 +15511,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15395,7 +15523,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15408,7 +15536,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -16527,7 +16655,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x120\n" +
 	"\x05since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
-	"\x05state\x18\b \x01(\tR\x05state\"\x9b\x03\n" +
+	"\x05state\x18\b \x01(\tR\x05state\"\x85\x04\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -16543,7 +16671,10 @@ const file_atoll_proto_rawDesc = "" +
 	"\rpending_bytes\x18\v \x01(\x03R\fpendingBytes\x12\x1a\n" +
 	"\bdiverged\x18\f \x01(\bR\bdiverged\x12\x14\n" +
 	"\x05error\x18\r \x01(\tR\x05error\x12\x12\n" +
-	"\x04hint\x18\x0e \x01(\tR\x04hint\"\xee\x01\n" +
+	"\x04hint\x18\x0e \x01(\tR\x04hint\x12,\n" +
+	"\aproblem\x18\xd2\x01 \x01(\v2\x11.atoll.v1.ProblemR\aproblem\x12\x1d\n" +
+	"\tsnapshots\x18\xd3\x01 \x03(\tR\tsnapshots\x12\x1b\n" +
+	"\brevision\x18\xd4\x01 \x01(\tR\brevision\"\xee\x01\n" +
 	"\x13CreateMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
@@ -16621,7 +16752,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12\x16\n" +
 	"\x06newest\x18\x03 \x01(\tR\x06newest\x12.\n" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"\x99\x01\n" +
+	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"o\n" +
+	"\x13ReportMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\tR\brevision\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\"\x16\n" +
+	"\x14ReportMirrorResponse\"\x99\x01\n" +
 	"\x15GetMirrorPagesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
@@ -16812,7 +16949,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05Mount\x12\x16.atoll.v1.MountRequest\x1a\x13.atoll.v1.MountInfo\x12>\n" +
 	"\aUnmount\x12\x18.atoll.v1.UnmountRequest\x1a\x19.atoll.v1.UnmountResponse\x12G\n" +
 	"\n" +
-	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xfd\x06\n" +
+	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xcc\a\n" +
 	"\rMirrorService\x12?\n" +
 	"\fCreateMirror\x12\x1d.atoll.v1.CreateMirrorRequest\x1a\x10.atoll.v1.Mirror\x12J\n" +
 	"\vListMirrors\x12\x1c.atoll.v1.ListMirrorsRequest\x1a\x1d.atoll.v1.ListMirrorsResponse\x12?\n" +
@@ -16824,7 +16961,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\fResyncMirror\x12\x1d.atoll.v1.ResyncMirrorRequest\x1a\x1e.atoll.v1.ResyncMirrorResponse\x12M\n" +
 	"\fRemoveMirror\x12\x1d.atoll.v1.RemoveMirrorRequest\x1a\x1e.atoll.v1.RemoveMirrorResponse\x12J\n" +
 	"\vShareMirror\x12\x1c.atoll.v1.ShareMirrorRequest\x1a\x1d.atoll.v1.ShareMirrorResponse\x12S\n" +
-	"\x0eExchangeMirror\x12\x1f.atoll.v1.ExchangeMirrorRequest\x1a .atoll.v1.ExchangeMirrorResponse\x12U\n" +
+	"\x0eExchangeMirror\x12\x1f.atoll.v1.ExchangeMirrorRequest\x1a .atoll.v1.ExchangeMirrorResponse\x12M\n" +
+	"\fReportMirror\x12\x1d.atoll.v1.ReportMirrorRequest\x1a\x1e.atoll.v1.ReportMirrorResponse\x12U\n" +
 	"\x0eGetMirrorPages\x12\x1f.atoll.v1.GetMirrorPagesRequest\x1a .atoll.v1.GetMirrorPagesResponse0\x01\x12G\n" +
 	"\n" +
 	"StepMirror\x12\x1b.atoll.v1.StepMirrorRequest\x1a\x1c.atoll.v1.StepMirrorResponse2\xa7\x04\n" +
@@ -16859,7 +16997,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 246)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 248)
 var file_atoll_proto_goTypes = []any{
 	(*Encryption)(nil),                // 0: atoll.v1.Encryption
 	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
@@ -17083,107 +17221,109 @@ var file_atoll_proto_goTypes = []any{
 	(*MirrorLayout)(nil),              // 219: atoll.v1.MirrorLayout
 	(*ExchangeMirrorRequest)(nil),     // 220: atoll.v1.ExchangeMirrorRequest
 	(*ExchangeMirrorResponse)(nil),    // 221: atoll.v1.ExchangeMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 222: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 223: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 224: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 225: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 226: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 227: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 228: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 229: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 230: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 231: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 232: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 233: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 234: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 235: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 236: atoll.v1.AddNodeResponse
-	nil,                               // 237: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 238: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 239: atoll.v1.Version.PropertiesEntry
-	nil,                               // 240: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 241: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 242: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 243: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 244: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 245: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 246: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 247: google.protobuf.Duration
+	(*ReportMirrorRequest)(nil),       // 222: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),      // 223: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 224: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 225: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 226: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 227: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 228: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 229: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 230: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 231: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 232: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 233: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 234: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 235: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 236: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 237: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 238: atoll.v1.AddNodeResponse
+	nil,                               // 239: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 240: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 241: atoll.v1.Version.PropertiesEntry
+	nil,                               // 242: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 243: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 244: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 245: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 246: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 247: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 248: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 249: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	246, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	248, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	12,  // 7: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
 	165, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	247, // 10: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	246, // 11: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	246, // 12: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	249, // 10: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	248, // 11: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	248, // 12: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	19,  // 13: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	247, // 14: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	246, // 15: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	249, // 14: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	248, // 15: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	20,  // 16: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	25,  // 17: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	247, // 18: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	249, // 18: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	30,  // 19: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	247, // 20: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	246, // 21: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	249, // 20: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	248, // 21: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	37,  // 22: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	52,  // 23: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	48,  // 24: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	246, // 25: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	246, // 26: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	247, // 27: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	246, // 28: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	246, // 29: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	248, // 25: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	248, // 26: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	249, // 27: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	248, // 28: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	248, // 29: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	56,  // 30: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	246, // 31: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	246, // 32: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	246, // 33: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	246, // 34: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	246, // 35: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	248, // 31: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	248, // 32: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	248, // 33: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	248, // 34: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	248, // 35: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	65,  // 36: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	67,  // 37: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	66,  // 38: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	247, // 39: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	247, // 40: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	246, // 41: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	237, // 42: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	249, // 39: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	249, // 40: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	248, // 41: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	239, // 42: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
 	136, // 43: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	246, // 44: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	248, // 44: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	69,  // 45: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
 	164, // 46: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	246, // 47: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	248, // 47: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	69,  // 48: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	69,  // 49: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	238, // 50: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	240, // 50: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
 	136, // 51: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
 	68,  // 52: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	68,  // 53: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	246, // 54: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	246, // 55: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	239, // 56: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	240, // 57: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	248, // 54: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	248, // 55: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	241, // 56: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	242, // 57: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	94,  // 58: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	95,  // 59: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	94,  // 60: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
 	94,  // 61: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 62: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 63: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	241, // 64: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	243, // 64: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	112, // 65: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
 	116, // 66: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
 	115, // 67: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	242, // 68: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	246, // 69: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	243, // 70: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	244, // 68: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	248, // 69: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	245, // 70: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
 	126, // 71: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	244, // 72: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	246, // 72: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
 	137, // 73: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
 	137, // 74: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
 	137, // 75: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
@@ -17191,27 +17331,27 @@ var file_atoll_proto_depIdxs = []int32{
 	137, // 77: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
 	137, // 78: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
 	136, // 79: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	246, // 80: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	246, // 81: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	246, // 82: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	246, // 83: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	248, // 80: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	248, // 81: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	248, // 82: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	248, // 83: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
 	141, // 84: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	246, // 85: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	246, // 86: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	248, // 85: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	248, // 86: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
 	148, // 87: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	247, // 88: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	246, // 89: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	246, // 90: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	246, // 91: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	249, // 88: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	248, // 89: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	248, // 90: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	248, // 91: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
 	167, // 92: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
 	158, // 93: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	246, // 94: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	246, // 95: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	246, // 96: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	247, // 97: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	248, // 94: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	248, // 95: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	248, // 96: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	249, // 97: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
 	164, // 98: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	246, // 99: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	246, // 100: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	248, // 99: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	248, // 100: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
 	9,   // 101: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
 	158, // 102: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
 	163, // 103: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
@@ -17220,286 +17360,289 @@ var file_atoll_proto_depIdxs = []int32{
 	165, // 106: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
 	164, // 107: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
 	166, // 108: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	246, // 109: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	248, // 109: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
 	185, // 110: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	247, // 111: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	246, // 112: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	246, // 113: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	247, // 114: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	249, // 111: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	248, // 112: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	248, // 113: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	249, // 114: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
 	192, // 115: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	246, // 116: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	248, // 116: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
 	193, // 117: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
 	193, // 118: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
 	193, // 119: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
 	193, // 120: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
 	193, // 121: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	246, // 122: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	248, // 122: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
 	12,  // 123: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
 	200, // 124: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
 	203, // 125: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	246, // 126: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	247, // 127: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	246, // 128: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	247, // 129: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	204, // 130: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	247, // 131: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	204, // 132: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	247, // 133: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	218, // 134: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	219, // 135: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	245, // 136: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	247, // 137: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	246, // 138: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	219, // 139: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 140: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	226, // 141: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	246, // 142: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	229, // 143: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	246, // 144: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	229, // 145: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	232, // 146: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	246, // 147: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	232, // 148: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	247, // 149: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 150: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 151: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 152: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 153: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 154: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 155: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 156: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 157: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 158: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 159: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 160: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 161: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 162: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 163: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 164: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 165: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 166: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 167: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 168: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 169: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 170: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 171: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 172: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 173: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 174: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 175: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 176: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 177: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 178: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 179: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 180: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 181: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 182: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 183: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 184: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 185: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 186: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 187: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 188: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 189: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 190: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 191: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 192: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 193: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 194: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 195: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 196: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 197: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 198: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 199: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 200: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 201: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 202: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 203: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 204: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 205: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 206: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 207: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 208: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 209: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 210: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 211: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 212: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 213: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 214: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 215: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 216: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 217: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 218: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 219: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 220: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 221: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 222: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 223: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 224: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 225: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 226: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 227: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	169, // 228: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	170, // 229: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	172, // 230: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	174, // 231: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	175, // 232: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	177, // 233: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	178, // 234: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	179, // 235: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	181, // 236: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	182, // 237: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	183, // 238: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	184, // 239: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	186, // 240: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	188, // 241: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	205, // 242: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	206, // 243: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	208, // 244: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	209, // 245: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	210, // 246: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	211, // 247: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	212, // 248: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	214, // 249: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	216, // 250: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	220, // 251: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	222, // 252: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	224, // 253: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	190, // 254: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	194, // 255: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	196, // 256: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	198, // 257: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	201, // 258: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	227, // 259: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	230, // 260: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 261: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 262: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 263: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 264: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	233, // 265: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	235, // 266: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 267: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 268: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 269: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 270: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 271: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 272: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 273: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 274: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 275: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 276: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 277: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 278: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 279: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 280: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 281: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 282: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 283: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 284: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 285: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 286: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 287: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 288: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 289: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 290: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 291: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 292: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 293: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 294: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 295: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 296: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 297: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 298: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 299: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 300: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 301: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 302: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 303: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 304: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 305: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 306: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 307: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 308: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 309: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 310: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 311: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 312: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 313: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 314: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 315: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 316: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 317: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 318: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 319: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 320: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 321: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 322: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 323: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 324: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 325: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 326: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 327: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 328: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 329: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 330: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 331: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 332: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 333: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 334: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 335: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 336: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 337: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 338: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 339: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 340: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 341: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 342: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 343: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 344: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 345: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	171, // 346: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	173, // 347: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 348: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	176, // 349: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 350: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 351: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	180, // 352: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 353: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 354: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 355: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	185, // 356: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	187, // 357: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	189, // 358: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	204, // 359: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	207, // 360: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	204, // 361: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	204, // 362: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	204, // 363: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	204, // 364: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	213, // 365: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	215, // 366: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	217, // 367: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	221, // 368: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	223, // 369: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	225, // 370: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	191, // 371: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	195, // 372: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	197, // 373: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	199, // 374: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	202, // 375: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	228, // 376: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	231, // 377: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 378: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 379: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 380: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 381: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	234, // 382: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	236, // 383: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	267, // [267:384] is the sub-list for method output_type
-	150, // [150:267] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	248, // 126: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	249, // 127: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	248, // 128: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	12,  // 129: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	249, // 130: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	204, // 131: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	249, // 132: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	204, // 133: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	249, // 134: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	218, // 135: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	219, // 136: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	247, // 137: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	249, // 138: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	248, // 139: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	219, // 140: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 141: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	228, // 142: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	248, // 143: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	231, // 144: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	248, // 145: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	231, // 146: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	234, // 147: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	248, // 148: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	234, // 149: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	249, // 150: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 151: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 152: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 153: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 154: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 155: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 156: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 157: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 158: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 159: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 160: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 161: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 162: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 163: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 164: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 165: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 166: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 167: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 168: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 169: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 170: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 171: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 172: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 173: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 174: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 175: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 176: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 177: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 178: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 179: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 180: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 181: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 182: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 183: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 184: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 185: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 186: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 187: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 188: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 189: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 190: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 191: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 192: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 193: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 194: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 195: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 196: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 197: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 198: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 199: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 200: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 201: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 202: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 203: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 204: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 205: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 206: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 207: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 208: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 209: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 210: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 211: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 212: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 213: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 214: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 215: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 216: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 217: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 218: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 219: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 220: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 221: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 222: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 223: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 224: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 225: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 226: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 227: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 228: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	169, // 229: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	170, // 230: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	172, // 231: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	174, // 232: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	175, // 233: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	177, // 234: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	178, // 235: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	179, // 236: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	181, // 237: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	182, // 238: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	183, // 239: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	184, // 240: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	186, // 241: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	188, // 242: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	205, // 243: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	206, // 244: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	208, // 245: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	209, // 246: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	210, // 247: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	211, // 248: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	212, // 249: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	214, // 250: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	216, // 251: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	220, // 252: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	222, // 253: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	224, // 254: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	226, // 255: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	190, // 256: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	194, // 257: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	196, // 258: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	198, // 259: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	201, // 260: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	229, // 261: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	232, // 262: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 263: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 264: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 265: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 266: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	235, // 267: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	237, // 268: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 269: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 270: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 271: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 272: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 273: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 274: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 275: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 276: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 277: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 278: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 279: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 280: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 281: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 282: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 283: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 284: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 285: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 286: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 287: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 288: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 289: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 290: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 291: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 292: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 293: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 294: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 295: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 296: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 297: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 298: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 299: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 300: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 301: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 302: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 303: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 304: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 305: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 306: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 307: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 308: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 309: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 310: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 311: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 312: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 313: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 314: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 315: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 316: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 317: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 318: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 319: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 320: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 321: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 322: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 323: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 324: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 325: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 326: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 327: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 328: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 329: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 330: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 331: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 332: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 333: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 334: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 335: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 336: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 337: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 338: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 339: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 340: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 341: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 342: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 343: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 344: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 345: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 346: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 347: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	171, // 348: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	173, // 349: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 350: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	176, // 351: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 352: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 353: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	180, // 354: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 355: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 356: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 357: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	185, // 358: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	187, // 359: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	189, // 360: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	204, // 361: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	207, // 362: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	204, // 363: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	204, // 364: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	204, // 365: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	204, // 366: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	213, // 367: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	215, // 368: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	217, // 369: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	221, // 370: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	223, // 371: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	225, // 372: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	227, // 373: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	191, // 374: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	195, // 375: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	197, // 376: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	199, // 377: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	202, // 378: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	230, // 379: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	233, // 380: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 381: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 382: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 383: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 384: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	236, // 385: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	238, // 386: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	269, // [269:387] is the sub-list for method output_type
+	151, // [151:269] is the sub-list for method input_type
+	151, // [151:151] is the sub-list for extension type_name
+	151, // [151:151] is the sub-list for extension extendee
+	0,   // [0:151] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -17519,7 +17662,7 @@ func file_atoll_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   246,
+			NumMessages:   248,
 			NumExtensions: 0,
 			NumServices:   14,
 		},

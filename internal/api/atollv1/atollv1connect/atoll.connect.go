@@ -355,6 +355,9 @@ const (
 	// MirrorServiceExchangeMirrorProcedure is the fully-qualified name of the MirrorService's
 	// ExchangeMirror RPC.
 	MirrorServiceExchangeMirrorProcedure = "/atoll.v1.MirrorService/ExchangeMirror"
+	// MirrorServiceReportMirrorProcedure is the fully-qualified name of the MirrorService's
+	// ReportMirror RPC.
+	MirrorServiceReportMirrorProcedure = "/atoll.v1.MirrorService/ReportMirror"
 	// MirrorServiceGetMirrorPagesProcedure is the fully-qualified name of the MirrorService's
 	// GetMirrorPages RPC.
 	MirrorServiceGetMirrorPagesProcedure = "/atoll.v1.MirrorService/GetMirrorPages"
@@ -3804,6 +3807,8 @@ type MirrorServiceClient interface {
 	ShareMirror(context.Context, *atollv1.ShareMirrorRequest) (*atollv1.ShareMirrorResponse, error)
 	// ExchangeMirror says which snapshots the calling cluster has, and returns the next one for it.
 	ExchangeMirror(context.Context, *atollv1.ExchangeMirrorRequest) (*atollv1.ExchangeMirrorResponse, error)
+	// ReportMirror records the problem that the calling cluster has found by comparing both sides.
+	ReportMirror(context.Context, *atollv1.ReportMirrorRequest) (*atollv1.ReportMirrorResponse, error)
 	// GetMirrorPages streams the raw pages in which a medium differs between two snapshots.
 	GetMirrorPages(context.Context, *atollv1.GetMirrorPagesRequest) (*connect.ServerStreamForClient[atollv1.GetMirrorPagesResponse], error)
 	// StepMirror brings one medium in line with its mirror's record. Servers call it at the primary.
@@ -3881,6 +3886,12 @@ func NewMirrorServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(mirrorServiceMethods.ByName("ExchangeMirror")),
 			connect.WithClientOptions(opts...),
 		),
+		reportMirror: connect.NewClient[atollv1.ReportMirrorRequest, atollv1.ReportMirrorResponse](
+			httpClient,
+			baseURL+MirrorServiceReportMirrorProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("ReportMirror")),
+			connect.WithClientOptions(opts...),
+		),
 		getMirrorPages: connect.NewClient[atollv1.GetMirrorPagesRequest, atollv1.GetMirrorPagesResponse](
 			httpClient,
 			baseURL+MirrorServiceGetMirrorPagesProcedure,
@@ -3908,6 +3919,7 @@ type mirrorServiceClient struct {
 	removeMirror   *connect.Client[atollv1.RemoveMirrorRequest, atollv1.RemoveMirrorResponse]
 	shareMirror    *connect.Client[atollv1.ShareMirrorRequest, atollv1.ShareMirrorResponse]
 	exchangeMirror *connect.Client[atollv1.ExchangeMirrorRequest, atollv1.ExchangeMirrorResponse]
+	reportMirror   *connect.Client[atollv1.ReportMirrorRequest, atollv1.ReportMirrorResponse]
 	getMirrorPages *connect.Client[atollv1.GetMirrorPagesRequest, atollv1.GetMirrorPagesResponse]
 	stepMirror     *connect.Client[atollv1.StepMirrorRequest, atollv1.StepMirrorResponse]
 }
@@ -4002,6 +4014,15 @@ func (c *mirrorServiceClient) ExchangeMirror(ctx context.Context, req *atollv1.E
 	return nil, err
 }
 
+// ReportMirror calls atoll.v1.MirrorService.ReportMirror.
+func (c *mirrorServiceClient) ReportMirror(ctx context.Context, req *atollv1.ReportMirrorRequest) (*atollv1.ReportMirrorResponse, error) {
+	response, err := c.reportMirror.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // GetMirrorPages calls atoll.v1.MirrorService.GetMirrorPages.
 func (c *mirrorServiceClient) GetMirrorPages(ctx context.Context, req *atollv1.GetMirrorPagesRequest) (*connect.ServerStreamForClient[atollv1.GetMirrorPagesResponse], error) {
 	return c.getMirrorPages.CallServerStream(ctx, connect.NewRequest(req))
@@ -4040,6 +4061,8 @@ type MirrorServiceHandler interface {
 	ShareMirror(context.Context, *atollv1.ShareMirrorRequest) (*atollv1.ShareMirrorResponse, error)
 	// ExchangeMirror says which snapshots the calling cluster has, and returns the next one for it.
 	ExchangeMirror(context.Context, *atollv1.ExchangeMirrorRequest) (*atollv1.ExchangeMirrorResponse, error)
+	// ReportMirror records the problem that the calling cluster has found by comparing both sides.
+	ReportMirror(context.Context, *atollv1.ReportMirrorRequest) (*atollv1.ReportMirrorResponse, error)
 	// GetMirrorPages streams the raw pages in which a medium differs between two snapshots.
 	GetMirrorPages(context.Context, *atollv1.GetMirrorPagesRequest, *connect.ServerStream[atollv1.GetMirrorPagesResponse]) error
 	// StepMirror brings one medium in line with its mirror's record. Servers call it at the primary.
@@ -4113,6 +4136,12 @@ func NewMirrorServiceHandler(svc MirrorServiceHandler, opts ...connect.HandlerOp
 		connect.WithSchema(mirrorServiceMethods.ByName("ExchangeMirror")),
 		connect.WithHandlerOptions(opts...),
 	)
+	mirrorServiceReportMirrorHandler := connect.NewUnaryHandlerSimple(
+		MirrorServiceReportMirrorProcedure,
+		svc.ReportMirror,
+		connect.WithSchema(mirrorServiceMethods.ByName("ReportMirror")),
+		connect.WithHandlerOptions(opts...),
+	)
 	mirrorServiceGetMirrorPagesHandler := connect.NewServerStreamHandlerSimple(
 		MirrorServiceGetMirrorPagesProcedure,
 		svc.GetMirrorPages,
@@ -4147,6 +4176,8 @@ func NewMirrorServiceHandler(svc MirrorServiceHandler, opts ...connect.HandlerOp
 			mirrorServiceShareMirrorHandler.ServeHTTP(w, r)
 		case MirrorServiceExchangeMirrorProcedure:
 			mirrorServiceExchangeMirrorHandler.ServeHTTP(w, r)
+		case MirrorServiceReportMirrorProcedure:
+			mirrorServiceReportMirrorHandler.ServeHTTP(w, r)
 		case MirrorServiceGetMirrorPagesProcedure:
 			mirrorServiceGetMirrorPagesHandler.ServeHTTP(w, r)
 		case MirrorServiceStepMirrorProcedure:
@@ -4198,6 +4229,10 @@ func (UnimplementedMirrorServiceHandler) ShareMirror(context.Context, *atollv1.S
 
 func (UnimplementedMirrorServiceHandler) ExchangeMirror(context.Context, *atollv1.ExchangeMirrorRequest) (*atollv1.ExchangeMirrorResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.ExchangeMirror is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) ReportMirror(context.Context, *atollv1.ReportMirrorRequest) (*atollv1.ReportMirrorResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.ReportMirror is not implemented"))
 }
 
 func (UnimplementedMirrorServiceHandler) GetMirrorPages(context.Context, *atollv1.GetMirrorPagesRequest, *connect.ServerStream[atollv1.GetMirrorPagesResponse]) error {
