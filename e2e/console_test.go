@@ -46,6 +46,7 @@ func TestConsole(t *testing.T) {
 	}
 	b.run("nodes", consoleNodes)
 	b.run("events", consoleEvents)
+	b.run("mirrors", consoleMirrors)
 	b.run("remotes", consoleRemotes)
 	b.run("busy", func(b *browser) { lookAtAllPages(b, "busy") })
 	b.run("degraded", consoleDegraded) // last: it leaves the browser at another server

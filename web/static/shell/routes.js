@@ -5,6 +5,7 @@ import { homePage } from '../pages/home/page.js'
 import { keysPage } from '../pages/keys/page.js'
 import { mediaPage } from '../pages/media/list.js'
 import { mediumPage } from '../pages/medium/page.js'
+import { mirrorsPage } from '../pages/mirrors.js'
 import { nodesPage } from '../pages/nodes/page.js'
 import { remotesPage } from '../pages/remotes.js'
 import { settingsPage } from '../pages/settings.js'
@@ -51,6 +52,10 @@ export const routes = [
   {
     path: 'remotes', title: 'Remotes', group: 'Cluster', key: 'r', icon: 'M4.5 12.5a3 3 0 0 1-.4-6 4 4 0 0 1 7.8 0 3 3 0 0 1-.4 6z', adminOnly: true,
     page: remotesPage,
+  },
+  {
+    path: 'mirrors', title: 'Mirrors', group: 'Cluster', key: 'm', icon: 'M2 5h11M10.5 2.5L13 5l-2.5 2.5M14 11H3M5.5 8.5L3 11l2.5 2.5', adminOnly: true,
+    page: mirrorsPage,
   },
   {
     path: 'events', title: 'Events', group: 'Cluster', key: 'e', icon: 'M1.5 8h3l2-5 3 10 2-5h3', adminOnly: true,
