@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // maxParallelCloses is how many idle media are closed at a time.
@@ -118,17 +119,10 @@ func (v *Set) shut(o *Handle) error {
 
 // Run closes idle media and reopens failed ones, until ctx ends.
 func (v *Set) Run(ctx context.Context) {
-	t := time.NewTicker(IdleClose / 6)
-	defer t.Stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { v.supervise(ctx) })
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	for range retry.Every(ctx, IdleClose/6) {
 		v.closeAllIdle()
 	}
 }
@@ -157,7 +151,7 @@ func (v *Set) repack(ctx context.Context, o *Handle) {
 // the key count in the head, so that the count can be read without opening the database.
 func (v *Set) closeEngine(ctx context.Context, o *Handle) error {
 	v.mu.Lock()
-	idle := o.refs == 0 // Without references, no restore or import is running.
+	idle := o.refs == 0 // Without references, no restore or database import is running.
 	v.mu.Unlock()
 	t, _ := o.slot.current()
 	err := o.slot.close(ctx)
@@ -209,7 +203,7 @@ func (v *Set) CloseID(ctx context.Context, id atoll.MediumID) bool {
 	if o != nil && o.leave != nil {
 		o.leave()
 	}
-	if o != nil && o.movable > 0 {
+	if o != nil && o.movable > 0 && o.slot.reopen != nil {
 		for _, release := range v.mu.wanted {
 			release()
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -107,7 +108,7 @@ func (o *Handle) storeFailure() error { return cmp.Or(o.medium.Err(), o.volume.E
 
 // mustStayOpen reports whether closing an idle medium now could lose acknowledged writes.
 func (o *Handle) mustStayOpen() bool {
-	if !o.Usable() || !o.medium.Valid() {
+	if !o.usable() || !o.medium.Valid() {
 		return false
 	}
 	waiting, _ := o.volume.Backlog()
@@ -162,18 +163,11 @@ func (v *Set) noteEnd(o *Handle) {
 // supervise closes media that have failed, notes those that are stalled, and opens those
 // that are down, until ctx ends.
 func (v *Set) supervise(ctx context.Context) {
-	tick := time.NewTicker(superviseEvery)
-	defer tick.Stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	reopening := make(chan struct{}, 1)
 	var backlogs map[*Handle]backlog
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range retry.Every(ctx, superviseEvery) {
 		backlogs = v.inspect(backlogs, time.Now())
 		if down := v.failures.all(); len(down) > 0 && len(reopening) == 0 {
 			reopening <- struct{}{}
@@ -198,9 +192,6 @@ type backlog struct {
 func (v *Set) inspect(before map[*Handle]backlog, now time.Time) map[*Handle]backlog {
 	backlogs := map[*Handle]backlog{}
 	for _, o := range v.Handles() {
-		if !o.Usable() {
-			continue
-		}
 		if err := o.storeFailure(); err != nil {
 			v.log.Warn("medium failed; reopening", "medium", o.id, "name", o.name, "err", err)
 			o.Drop()
