@@ -260,6 +260,16 @@ func TestMirror(t *testing.T) {
 	west.refuses("first snapshot", "mirror", "promote", "shop", "--force")
 	east.link.limit.Store(east.link.sent.Load() + 16<<20)
 	west.refuses(`remote "east"`, "mirror", "sync", "shop")
+	eventually(t, "the progress is recorded", func() bool { // The leader's own sync may have received the pages.
+		var list struct {
+			Mirrors []struct{ PendingBytes int64 }
+		}
+		west.ask(&list, "mirror", "ls", "shop")
+		return list.Mirrors[0].PendingBytes > 8<<20
+	})
+	if tasks := west.atoll("task", "ls"); !strings.Contains(tasks, "receive mirror shop") || !strings.Contains(tasks, "MiB") {
+		t.Errorf("the tasks lack the transfer or its progress:\n%s", tasks)
+	}
 	west.kill()
 	west.start()
 	east.sends(16<<20, "the rest of the first copy", func() {

@@ -295,6 +295,8 @@ func (a *App) printTasks(tasks []*atollv1.Task) {
 		done := "-"
 		if t.Total > 0 {
 			done = fmt.Sprintf("%.0f%%", 100*float64(t.Done)/float64(t.Total))
+		} else if t.Done > 0 && t.Unit == "bytes" {
+			done = a.Size(t.Done)
 		}
 		what := t.What
 		if t.Error != "" {
