@@ -56,6 +56,7 @@ func TestMirrorConflicts(t *testing.T) {
 	east.writeVolume("disk", 0, []byte("east"))
 	west.writeVolume("disk", 0, []byte("west"))
 	bothShow("split-brain")
+	eventually(t, "an event", func() bool { return strings.Contains(east.atoll("events", "--kind", "health"), "writable both") })
 
 	east.atoll("mirror", "demote", "shop")
 	west.atoll("mirror", "demote", "shop")

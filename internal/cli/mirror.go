@@ -213,7 +213,11 @@ have no clients. This cluster follows the other once that is promoted.`,
 			return c.Mirrors.DemoteMirror(ctx, &atollv1.DemoteMirrorRequest{Name: name})
 		}, func(m *atollv1.Mirror) {
 			fmt.Fprintf(a.Out, "mirror %s is read-only here: %s\n", m.Name, strings.Join(m.Media, ", "))
-			a.Hint("unless the other cluster is the source already, run there: atoll mirror promote %s", m.Name)
+			if m.Problem.GetCode() == "mirror-diverged" {
+				a.Hint("to go on with the other cluster's data, run here: atoll mirror resync %s", m.Name)
+			} else {
+				a.Hint("unless the other cluster is the source already, run there: atoll mirror promote %s", m.Name)
+			}
 			if m.Remote == "" {
 				a.Hint("to follow it, add it here: atoll remote add NAME atoll://HOST:PORT --credentials-file FILE")
 			}

@@ -46,6 +46,7 @@ func Health(st *catalog.State) Summary {
 	h.domains()
 	h.slow()
 	h.defects()
+	h.mirrors()
 	if st.Leaders[office].IsZero() {
 		h.add(degraded, "no-leader", `start a server with the controller role ("atoll controller ls")`, "no controller is elected")
 	}

@@ -142,7 +142,7 @@ func (s *Monitor) Health() controller.Summary {
 		st.Processes[me] = p
 	}
 	st.Defects = s.knownDefects(&st)
-	return controller.Summarize(slices.Concat(s.sessionProblems(), s.ownProblems(), mirrorProblems(&st), controller.Health(&st).Problems))
+	return controller.Summarize(slices.Concat(s.sessionProblems(), s.ownProblems(), controller.Health(&st).Problems))
 }
 
 // ownProblems lists what this server has to publish, the worst first.
