@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -124,7 +125,11 @@ func TestMirrorClientsFollowTheRole(t *testing.T) {
 	go func() {
 		var err error
 		for err == nil {
+			begun := time.Now()
 			err = writer.Incr(t.Context(), "n").Err()
+			if redis.HasErrorPrefix(err, "TRYAGAIN") && time.Since(begun) >= 10*time.Second {
+				err = nil // A command waits only that long for a demotion.
+			}
 		}
 		refusal <- err
 	}()
