@@ -27,6 +27,7 @@ const (
 	Inodes         Name = "inodes"
 	SegmentIndexes Name = "segment-indexes"
 	Imports        Name = "imports"
+	Copies         Name = "copies"
 )
 
 type kind int
@@ -68,6 +69,7 @@ func table() []row {
 		{FileIndex, cache, 30},
 		{Inodes, cache, 10},
 		{SegmentIndexes, cache, 20},
+		{Copies, cache, 10}, // This covers what was read from open copies in stores.
 		// Imports covers the records that imports sort. They are written out only as more arrive, so the limit is
 		// what requests and buffers always leave.
 		{Imports, cache, 12},
