@@ -12,8 +12,8 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 )
 
-// readPages returns the error of a read, and fails the test if it succeeds with wrong data.
-func readPages(t *testing.T, r *Reader, v *version, page, count uint64) error {
+// readChecked returns the error of a read, and fails the test if it succeeds with wrong data.
+func readChecked(t *testing.T, r *Reader, v *version, page, count uint64) error {
 	t.Helper()
 	got, want := bytes.Repeat([]byte{0xEE}, int(count)*PageSize), make([]byte, PageSize)
 	if err := r.ReadAt(t.Context(), got, int64(page)*PageSize); err != nil {
@@ -33,7 +33,7 @@ func TestReaderMatchesEveryVersion(t *testing.T) {
 		reader := must(r.NewReader(t.Context(), copyOf(t, r, v).ID, nil))(t)
 		for range min(v.pages, 10) {
 			page := random.Uint64N(v.pages)
-			check(t, readPages(t, reader, v, page, random.Uint64N(v.pages-page+1)))
+			check(t, readChecked(t, reader, v, page, random.Uint64N(v.pages-page+1)))
 
 			off := random.Int64N(v.Size())
 			end, first, wasHole := off+random.Int64N(v.Size()-off+1), true, false
@@ -53,7 +53,7 @@ func TestReaderMatchesEveryVersion(t *testing.T) {
 				t.Fatalf("the ranges end at %d, want %d", off, end)
 			}
 		}
-		wantError(t, readPages(t, reader, v, v.pages, 1), atoll.ErrInvalid)
+		wantError(t, readChecked(t, reader, v, v.pages, 1), atoll.ErrInvalid)
 		v = v.mutate(random)
 	}
 }
@@ -63,13 +63,13 @@ func TestReaderFollowsAPrune(t *testing.T) {
 	v := old.next(func(v *version) { v.write(10, 400) })
 	oldID := copyOf(t, r, old).ID
 	oldReader, reader := must(r.NewReader(t.Context(), oldID, nil))(t), must(r.NewReader(t.Context(), copyOf(t, r, v).ID, nil))(t)
-	check(t, readPages(t, reader, v, 0, 1)) // The reader now has the table of the first generation.
+	check(t, readChecked(t, reader, v, 0, 1)) // The reader now has the table of the first generation.
 	check(t, r.Forget(t.Context(), oldID))
 	if must(r.Prune(t.Context(), PruneOptions{}))(t).Rewritten == 0 {
 		t.Fatal("no pack was rewritten")
 	}
-	check(t, readPages(t, reader, v, 0, v.pages))
-	wantError(t, readPages(t, oldReader, old, 100, 1), atoll.ErrIO)
+	check(t, readChecked(t, reader, v, 0, v.pages))
+	wantError(t, readChecked(t, oldReader, old, 100, 1), atoll.ErrIO)
 }
 
 func TestReaderReportsDamageAndOutages(t *testing.T) {
@@ -86,7 +86,7 @@ func TestReaderReportsDamageAndOutages(t *testing.T) {
 		flipped.set(name, data)
 		short.set(name, data[:len(data)-1])
 		for _, damaged := range []*Remote{r.on(lost), r.on(flipped), r.on(short)} {
-			wantError(t, readPages(t, must(damaged.NewReader(t.Context(), id, nil))(t), v, 0, v.pages), atoll.ErrCorrupt)
+			wantError(t, readChecked(t, must(damaged.NewReader(t.Context(), id, nil))(t), v, 0, v.pages), atoll.ErrCorrupt)
 			if !must(damaged.Stat(t.Context(), id))(t).Damaged {
 				t.Errorf("the damage to %s was not noted", name)
 			}
@@ -99,18 +99,18 @@ func TestReaderReportsDamageAndOutages(t *testing.T) {
 			}
 			return request()
 		}}).NewReader(t.Context(), id, nil))(t)
-		if err := readPages(t, reader, v, 0, v.pages); !errors.Is(err, atoll.ErrIO) || errors.Is(err, io.ErrUnexpectedEOF) {
+		if err := readChecked(t, reader, v, 0, v.pages); !errors.Is(err, atoll.ErrIO) || errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("without %s: %v", name, err)
 		}
 		down = false
-		check(t, readPages(t, reader, v, 0, v.pages))
+		check(t, readChecked(t, reader, v, 0, v.pages))
 	}
 }
 
 func TestReaderKeepsToItsShare(t *testing.T) {
 	r, v, share := create(t, newMemory(), nil), firstVersion(3*minReadCache/PageSize), budget.NewCacheShare(budget.Copies, 2*minReadCache)
 	reader := must(r.NewReader(t.Context(), copyOf(t, r, v).ID, share))(t)
-	check(t, readPages(t, reader, v, 0, v.pages))
+	check(t, readChecked(t, reader, v, 0, v.pages))
 	full := share.Used()
 	share.Resize(0)
 	shrunk := share.Used()
