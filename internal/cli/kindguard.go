@@ -113,6 +113,9 @@ func (a *App) alsoForFiles(c *cobra.Command, files func(*cobra.Command, []fileSp
 		if err != nil || len(specs) == 0 {
 			return tree(cmd, args)
 		}
+		if atoll.IsCopyName(specs[0].name) {
+			return files(cmd, specs)
+		}
 		name, _ := specs[0].parts()
 		var k kind
 		err = a.Call(cmd, func(ctx context.Context, c *api.Client) (err error) {

@@ -125,7 +125,10 @@ func (a *App) remoteCopies() *cobra.Command {
 		Long: `List the copies in a store, whichever cluster made them. DATA is what a restore
 writes, and SENT what the copy added to the store. SOURCE identifies the cluster
 and the medium, whatever its name. Other commands take a copy as NAME@VERSION,
-as SOURCE@VERSION, or by its ID.`,
+as SOURCE@VERSION, or by its ID.
+
+To read a copy without a restore, name it NAME@VERSION@REMOTE, as in
+"atoll ls photos@last@vault:/".`,
 		Example:           "  atoll remote copies vault\n  atoll remote copies vault disk1 -o json",
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: a.completeRemote(false),

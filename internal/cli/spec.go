@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
 )
 
@@ -38,6 +39,8 @@ func ParseSpec(arg string) (Spec, error) {
 		return Spec{}, client.Usagef("%q names no volume; want NAME or NAME@VERSION", arg)
 	case at && version == "":
 		return Spec{}, client.Usagef("%q names no version; want NAME@VERSION", arg)
+	case atoll.IsCopyName(arg):
+		return Spec{}, client.Usagef("%q: this command takes NAME@VERSION, not a copy in a remote", arg)
 	case strings.Contains(version, "@") || strings.Contains(version, "/"):
 		return Spec{}, client.Usagef("%q: want NAME@VERSION with one @ and no / after it", arg)
 	}

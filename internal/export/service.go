@@ -90,6 +90,11 @@ func (s *Service) OpenVersion(ctx context.Context, rec catalog.Medium, version s
 	return device{Volume: view.Volume(), ops: s.stats.Times(), view: view}, versionInfo(rec, x), nil
 }
 
+// DeviceOf returns the device of an open view. Release of the device releases the view.
+func (s *Service) DeviceOf(view *mediaset.View) (nbd.Device, nbd.Info) {
+	return device{Volume: view.Volume(), ops: s.stats.Times(), view: view}, versionInfo(view.Describe())
+}
+
 // Release ends one client's use of a device. It ignores devices of other packages.
 func Release(dev nbd.Device) {
 	d, _ := nbd.Unlimited(dev).(device)

@@ -102,6 +102,7 @@ var layers = map[string]int{
 	"internal/offsite":        15,
 	"internal/frontend":       15,
 	"internal/mirror":         15,
+	"internal/browse":         16,
 	"internal/service":        16,
 	"internal/frontend/nbd":   17,
 	"internal/frontend/redis": 17,

@@ -17,11 +17,20 @@ type viewKey struct {
 	number uint64
 }
 
+// viewSource is what a View reads: a *medium.View, or Pages.
+type viewSource interface {
+	Info() catalog.Medium
+	Version() medium.Version
+	State() medium.State
+	Valid() bool
+	Close(context.Context) error
+}
+
 // View is a version that users of this server read. It needs no ownership;
 // a pin keeps what it reads until it is closed, deleted or not.
 type View struct {
 	key  viewKey
-	view *medium.View
+	view viewSource
 	vol  *volume.Volume
 	set  *Set
 	refs int // guarded by Set.mu
@@ -34,6 +43,15 @@ func (w *View) Volume() *volume.Volume { return w.vol }
 
 // Version returns the version's number, and the medium's versions as of the opening.
 func (w *View) Version() (uint64, medium.State) { return w.key.number, w.view.State() }
+
+// Describe returns the medium's record and the version as of the opening.
+func (w *View) Describe() (catalog.Medium, medium.Version) { return w.view.Info(), w.view.Version() }
+
+// EngineHandle turns the caller's reference into one to the view's engine. It releases the view if it fails.
+func (w *View) EngineHandle() (*EngineHandle, error) {
+	rec := w.view.Info()
+	return newEngineHandle(&w.slot, rec, rec.Name, w.Release)
+}
 
 // OpenView opens a version for reading, or shares the open one. It also returns the version's current description.
 func (v *Set) OpenView(ctx context.Context, r catalog.Medium, version string) (*View, medium.Version, error) {
@@ -58,19 +76,27 @@ func (v *Set) OpenView(ctx context.Context, r catalog.Medium, version string) (*
 	if err != nil {
 		return nil, medium.Version{}, errors.Join(fmt.Errorf("open %s@%s: %w", r.Name, version, err), view.Close(ctx))
 	}
+	if w, err = v.addView(w); err != nil {
+		return nil, medium.Version{}, fmt.Errorf("open %s@%s: %w", r.Name, version, err)
+	}
+	return w, info, nil
+}
+
+// addView adds a new view with one user. If the set has that version already, it closes w and shares the other.
+func (v *Set) addView(w *View) (*View, error) {
 	v.mu.Lock()
-	if other := v.mu.views[key]; other != nil || v.mu.closed {
+	if other := v.mu.views[w.key]; other != nil || v.mu.closed {
 		v.mu.Unlock()
 		err := v.endView(w)
-		if w = v.shareView(key); w == nil {
-			return nil, medium.Version{}, errors.Join(err, fmt.Errorf("open %s@%s: %w", r.Name, version, atoll.ErrClosed))
+		if w = v.shareView(w.key); w == nil {
+			return nil, errors.Join(err, atoll.ErrClosed)
 		}
-		return w, info, nil
+		return w, nil
 	}
 	w.refs = 1
-	v.mu.views[key], v.mu.viewed[w] = w, true
+	v.mu.views[w.key], v.mu.viewed[w] = w, true
 	v.mu.Unlock()
-	return w, info, nil
+	return w, nil
 }
 
 // Settled waits until versions that were made here just now can be read by
@@ -85,15 +111,19 @@ func (v *Set) Settled(ctx context.Context, id atoll.MediumID) error {
 
 // newView opens the pages and the engine of a view.
 func (v *Set) newView(ctx context.Context, key viewKey, view *medium.View) (*View, error) {
+	return v.newViewOf(ctx, key, view, func(o volume.Options) (*volume.Volume, error) { return volume.OpenVersion(ctx, view, o) })
+}
+
+func (v *Set) newViewOf(ctx context.Context, key viewKey, view viewSource, open func(volume.Options) (*volume.Volume, error)) (*View, error) {
 	if err := v.opts.Memory.Admit(); err != nil {
 		return nil, err
 	}
-	vol, err := volume.OpenVersion(ctx, view, v.VolumeOptions(key.id))
+	vol, err := open(v.VolumeOptions(key.id))
 	if err != nil {
 		return nil, err
 	}
 	w := &View{set: v, key: key, view: view, vol: vol}
-	w.slot.version = key.number
+	w.slot.version = view.Version().Number
 	if err := w.slot.open(ctx, v, vol, view.Info()); err != nil {
 		return nil, errors.Join(err, vol.Close(ctx))
 	}
@@ -110,6 +140,13 @@ func (v *Set) shareView(key viewKey) *View {
 	}
 	w.refs++
 	return w
+}
+
+// Retain adds a user to a view that the caller has.
+func (w *View) Retain() {
+	w.set.mu.Lock()
+	defer w.set.mu.Unlock()
+	w.refs++
 }
 
 // Release gives a view back; the last user closes it.

@@ -35,6 +35,7 @@ type Store struct {
 // access says how a store is opened.
 type access struct {
 	create   bool
+	count    func(float64) // count is given the size of each read. It may be nil.
 	job      bool          // job selects the store's default timeout and attempts.
 	memory   int64         // memory is the budget of each operation.
 	rate     int64         // rate is this user's limit in bytes per second.
@@ -80,6 +81,9 @@ func open(ctx context.Context, rec catalog.Remote, how access) (_ *Store, err er
 	}
 	if rec.ReadOnly {
 		objects = readOnly{objects}
+	}
+	if how.count != nil {
+		objects = counted{objects, how.count}
 	}
 	if how.throttle != nil {
 		objects = throttled{objects, how.throttle}

@@ -57,6 +57,7 @@ func TestGoldenStores(t *testing.T) {
 		if len(copies) != 2 || !bytes.Equal(copies[1].Metadata, v3.options().Metadata) || copies[1].Size != v3.Size() || !copies[1].Time.Equal(v3.options().Time) {
 			t.Fatalf("%s has %+v", name, copies)
 		}
+		check(t, readChecked(t, must(r.NewReader(ctx, copies[1].ID, nil))(t), v3, 0, min(v3.pages, packPages)))
 		if result := copyOf(t, r, v4); result.Base != v3.name || result.Resumed != PageSize {
 			t.Errorf("%s: %+v", name, result)
 		}
@@ -144,6 +145,9 @@ func FuzzStore(f *testing.F) {
 		r := r.on(store)
 		_, verifyErr := r.Verify(t.Context(), VerifyOptions{ReadData: true})
 		_, restoreErr := r.Restore(t.Context(), id, failingSink{}, RestoreOptions{})
+		if reader, err := r.NewReader(t.Context(), id, nil); err == nil {
+			_ = reader.ReadAt(t.Context(), make([]byte, min(reader.from.record.Size, frameBytes)), 0) // It must not panic.
+		}
 		_, pruneErr := r.Prune(t.Context(), PruneOptions{})
 		for _, err := range []error{verifyErr, restoreErr, pruneErr} {
 			if err != nil {

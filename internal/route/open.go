@@ -31,8 +31,8 @@ type Request struct {
 	Action     auth.Action
 	Kind       catalog.MediumKind
 
-	// Name is NAME, NAME@VERSION, or NAME@@IMPORT. The id of an import that is under way to a
-	// volume is also a credential for it.
+	// Name is NAME, NAME@VERSION, NAME@VERSION@REMOTE or NAME@@IMPORT. The id of an import that is
+	// under way to a volume is also a credential for it.
 	Name string
 	// ID, unless zero, finds the medium in the place of NAME, which may have changed.
 	ID atoll.MediumID
@@ -81,12 +81,16 @@ type Local struct {
 
 // Open is how gateways reach a medium. It authenticates the client, finds the medium, checks
 // the client's permission, and then returns either the medium, opened here, or its primary.
-// Versions are always opened here, and so is a mirrored medium: as its current version, whatever
+// Versions and copies are always opened here, and so is a mirrored medium: as its current version, whatever
 // the action. Its Local has no Handle.
 //
 // Nothing is opened, and no other server is asked, for a client that is refused. Permissions
 // that are withdrawn later do not close what was opened.
 func (rt *Router) Open(ctx context.Context, r Request) (*Local, *Remote, error) {
+	if name, ok := atoll.ParseCopyName(r.Name); ok {
+		local, err := rt.openCopy(ctx, name, r)
+		return local, nil, err
+	}
 	for { // The loop ends with ctx, because the lookup then fails.
 		if local, remote, err := rt.findAndOpen(ctx, r); !errors.Is(err, mediaset.ErrRenamed) {
 			return local, remote, err
@@ -153,6 +157,9 @@ func (rt *Router) openAtPrimary(ctx context.Context, rec catalog.Medium, r Reque
 // medium's record if the client may take the action. Anonymous clients get auth.ErrAnonymous
 // whether the medium exists or not.
 func (rt *Router) Find(ctx context.Context, r Request) (catalog.Medium, error) {
+	if name, ok := atoll.ParseCopyName(r.Name); ok {
+		return rt.findCopy(ctx, name, r)
+	}
 	who, err := rt.auth.Identify(ctx, r.Credential)
 	if err != nil {
 		return catalog.Medium{}, err

@@ -17,6 +17,7 @@ type Options struct {
 	Catalog  *catalog.Catalog
 	Media    *mediaset.Set
 	Exports  *export.Service
+	Copies   Copies
 	Peers    *member.Peers
 	Auth     *auth.Service
 	Identity *pki.Identity // Identity is shown to other servers.
@@ -34,6 +35,7 @@ type Router struct {
 	cat      *catalog.Catalog
 	volumes  *mediaset.Set
 	exports  *export.Service
+	copies   Copies
 	peers    *member.Peers
 	identity *pki.Identity
 	session  func() *catalog.Session
@@ -50,7 +52,7 @@ type Router struct {
 func New(o Options) *Router {
 	return &Router{
 		cat: o.Catalog, volumes: o.Media, exports: o.Exports, peers: o.Peers, identity: o.Identity, session: o.Session, note: o.Note,
-		auth: o.Auth, leases: newLeases(o.Catalog), log: o.Log, afterLookup: o.AfterLookup,
+		auth: o.Auth, copies: o.Copies, leases: newLeases(o.Catalog), log: o.Log, afterLookup: o.AfterLookup,
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/browse"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/export"
@@ -75,8 +76,10 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.onStop(s.neighbours.Close)
 	s.logins = auth.New(s.cat, s.home.Identity)
 	s.wg.Go(func() { s.logins.ReviewGrants(bg) })
+	copies := browse.New(browse.Options{Catalog: s.cat, Media: s.volumes, Memory: s.memory.Share(budget.Copies), Log: s.log, Registry: s.reg})
+	s.wg.Go(func() { copies.Run(bg) })
 	s.router = route.New(route.Options{
-		Catalog: s.cat, Media: s.volumes, Exports: s.exports, Peers: s.neighbours, Auth: s.logins, Identity: s.home.Identity, Session: s.session, Note: s.events.Note, Log: s.log,
+		Catalog: s.cat, Media: s.volumes, Exports: s.exports, Copies: copies, Peers: s.neighbours, Auth: s.logins, Identity: s.home.Identity, Session: s.session, Note: s.events.Note, Log: s.log,
 	})
 	s.onStop(s.router.Close)
 	s.frontends = s.newFrontends()

@@ -11,9 +11,12 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/route"
 )
 
 // A page is read under its database's lock, so no command runs meanwhile. These constants bound a page.
@@ -27,9 +30,7 @@ const (
 
 // ListKeys implements api.Insight.
 func (b *Backend) ListKeys(ctx context.Context, r *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error) {
-	return explainOlderPrimary(atPrimary(ctx, b, r, func(ctx context.Context, rec catalog.Medium, r *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error) {
-		return readDatabase(ctx, b, rec, r.Name, r, listKeys)
-	}))
+	return browseDatabase(ctx, b, r.Name, r, listKeys)
 }
 
 func (b *Backend) findDatabase(ctx context.Context, name string, _ any) (catalog.Medium, error) {
@@ -38,6 +39,20 @@ func (b *Backend) findDatabase(ctx context.Context, name string, _ any) (catalog
 		return rec, err
 	}
 	return rec, naming.RequireKind(rec, catalog.KindDB)
+}
+
+// browseDatabase runs read at a database's primary, or here for a copy in a remote.
+func browseDatabase[Q, R any](ctx context.Context, b *Backend, name string, q *Q, read func(tx *db.Tx, split bool, q *Q) (*R, error)) (*R, error) {
+	if atoll.IsCopyName(name) {
+		local, _, err := b.router.Open(ctx, route.Request{Credential: auth.Known(auth.Caller(ctx)), Action: auth.Read, Kind: catalog.KindDB, Name: name})
+		if err != nil {
+			return nil, err
+		}
+		return readAndLeave(ctx, &local.EngineHandle, q, read)
+	}
+	return explainOlderPrimary(atPrimary(ctx, b, q, func(ctx context.Context, rec catalog.Medium, q *Q) (*R, error) {
+		return readDatabase(ctx, b, rec, name, q, read)
+	}))
 }
 
 // readDatabase runs read on the state that name, NAME or NAME@VERSION, means.
@@ -57,6 +72,10 @@ func readDatabase[Q, R any](ctx context.Context, b *Backend, rec catalog.Medium,
 	if err != nil {
 		return nil, err
 	}
+	return readAndLeave(ctx, opened, q, read)
+}
+
+func readAndLeave[Q, R any](ctx context.Context, opened *mediaset.EngineHandle, q *Q, read func(tx *db.Tx, split bool, q *Q) (*R, error)) (out *R, err error) {
 	defer opened.Leave()
 	d := opened.Engine.(*db.DB)
 	err = d.View(ctx, func(tx *db.Tx) (err error) {

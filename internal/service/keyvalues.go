@@ -10,7 +10,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
@@ -22,9 +21,7 @@ const (
 
 // GetKey implements api.Insight.
 func (b *Backend) GetKey(ctx context.Context, r *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error) {
-	return explainOlderPrimary(atPrimary(ctx, b, r, func(ctx context.Context, rec catalog.Medium, r *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error) {
-		return readDatabase(ctx, b, rec, r.Name, r, getKey)
-	}))
+	return browseDatabase(ctx, b, r.Name, r, getKey)
 }
 
 // valuePage collects a page of a key's value.

@@ -23,6 +23,9 @@ func (f *Mounts) sealPath(ctx context.Context, r mountRecord) (string, error) {
 	if r.Path == "" || f.opts.Keys == nil {
 		return "", nil
 	}
+	if atoll.IsCopyName(r.Name) { // A copy has no data key here with which to encrypt the path.
+		return "", api.WithHint(fmt.Errorf("mount a directory of a copy at a server that encrypts: %w", atoll.ErrUnsupported), "mount all of "+r.Name)
+	}
 	name, _, _ := naming.SplitName(r.Name)
 	rec, err := f.env.Catalog.MediumByName(ctx, name)
 	if err != nil || rec.Key == nil {

@@ -115,6 +115,14 @@ func (d exports) Stat(ctx context.Context, name string) (nbd.Info, error) {
 	if err != nil {
 		return nbd.Info{}, err
 	}
+	if atoll.IsCopyName(r.Name) {
+		local, _, err := d.s.env.Router.Open(ctx, r)
+		if err != nil {
+			return nbd.Info{}, err
+		}
+		local.Leave()
+		return local.Info, nil
+	}
 	return d.s.cfg.Volumes.Stat(ctx, r.Name)
 }
 
@@ -123,6 +131,9 @@ func (d exports) Contexts(ctx context.Context, name string) ([]string, error) {
 	r, rec, err := d.find(ctx, name)
 	if err != nil {
 		return nil, err
+	}
+	if atoll.IsCopyName(r.Name) {
+		return []string{nbd.ContextDepth}, nil
 	}
 	_, version, _ := naming.SplitName(r.Name)
 	if _, forwarded := d.credential(ctx); version == "" && !forwarded {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/files"
 )
 
@@ -73,6 +74,9 @@ func (g *Gateway) resolve(ctx context.Context, escaped string, mayBePlain bool) 
 			break
 		}
 		medium, _, _ := strings.Cut(name, "@")
+		if atoll.IsCopyName(name) { // The medium of a copy may be gone.
+			medium = name
+		}
 		if is, err := g.b.IsFileSystem(ctx, medium); err != nil {
 			return address{}, err
 		} else if is {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -16,6 +17,9 @@ import (
 func (q *request) diff() error {
 	version := q.r.URL.Query().Get("diff")
 	medium, _, _ := strings.Cut(q.name, "@")
+	if atoll.IsCopyName(q.name) || atoll.IsCopyName(medium+"@"+version) { // fs.Compare needs versions of one file system.
+		return fmt.Errorf("a copy in a remote cannot be compared with a version: %w", atoll.ErrInvalid)
+	}
 	stay, err := q.b.VisitFiles(q.ctx, medium+"@"+version, false)
 	if err != nil {
 		return err

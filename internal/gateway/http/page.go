@@ -184,6 +184,9 @@ func sortRows(rows []row, by string) {
 
 // history links to the same directory in other versions.
 func (q *request) history(v *view) error {
+	if atoll.IsCopyName(q.name) {
+		return nil
+	}
 	medium, now, _ := strings.Cut(q.name, "@")
 	list, err := q.b.FileVersions(q.ctx, medium)
 	if err != nil {

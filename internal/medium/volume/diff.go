@@ -174,6 +174,9 @@ func (v *Volume) Depth(ctx context.Context, off, n int64, fn func(n int64, depth
 	if err := v.check("map", off, n, false); err != nil {
 		return err
 	}
+	if v.external != nil {
+		return v.externalDepth(ctx, off, n, fn)
+	}
 	ancestors := v.store.State().Ancestors
 	depth := func(loc atoll.Location) int {
 		if loc == 0 {

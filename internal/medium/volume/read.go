@@ -107,6 +107,9 @@ func (s *pageSet) has(i int) bool { return s[i>>6]&(1<<(i&63)) != 0 }
 // looked for before the map, because a page enters the map before it leaves
 // memory.
 func (v *Volume) readPages(ctx context.Context, p pageNo, dst []byte) error {
+	if v.external != nil {
+		return v.external.ReadAt(ctx, dst, int64(p)*atoll.BlockSize)
+	}
 	var locs [readChunk]atoll.Location
 	for len(dst) > 0 {
 		n := min(len(dst)/atoll.BlockSize, readChunk)
@@ -263,6 +266,9 @@ func same(a, b []atoll.Location) bool {
 func (v *Volume) Extents(ctx context.Context, off, n int64, fn func(n int64, hole bool) bool) error {
 	if err := v.check("map", off, n, false); err != nil {
 		return err
+	}
+	if v.external != nil {
+		return v.external.Extents(ctx, off, n, fn)
 	}
 	if err := v.awaitCertain(ctx, span(off, n)); err != nil {
 		return fmt.Errorf("map %d bytes at %d: %w", n, off, err)

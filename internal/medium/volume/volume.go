@@ -124,6 +124,7 @@ type Volume struct {
 	commits  chan struct{} // holds a token while a manifest is being changed
 
 	uncertain uncertainPages
+	external  Pages // If it is set, external replaces the map and the log.
 
 	hist    history
 	era     atomic.Uint64          // counts restores

@@ -1,0 +1,38 @@
+package browse_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/tiertest"
+)
+
+func TestOneFileReadsLittle(t *testing.T) {
+	tiertest.Standard(t)
+	count, size, percent := 4000, 16<<10, 5.0
+	if tiertest.FullSize() {
+		count, size, percent = 1_000_000, 1<<10, 1
+	}
+	dir := t.TempDir()
+	s := servertest.New(t, "--memory=1G")
+	clienttest.CreateUsers(t, s)
+	addVault(t, s, dir, false)
+	createFiles(t, s, count, size)
+	copyToVault(t, s, "photos")
+
+	number := count/2 + 123
+	wantFile(t, s, fmt.Sprintf("/fs/photos@last@vault:/%d/%d", number/1000, number), contents(number, size))
+	_, metrics := get(t, s, "/metrics")
+	_, sample, _ := strings.Cut(metrics, "\natoll_remote_browse_bytes_total ")
+	var read float64
+	clienttest.Succeeds(t)(fmt.Sscan(sample, &read))
+	_, stored := objects(dir)
+	share := 100 * read / float64(stored)
+	t.Logf("one of %d files of %d bytes: read %.0f of %d bytes, %.3f %%", count, size, read, stored, share)
+	if read < float64(size) || share >= percent {
+		t.Errorf("want at least the file, and under %v %%", percent)
+	}
+}
