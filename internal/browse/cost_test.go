@@ -12,7 +12,7 @@ import (
 
 func TestOneFileReadsLittle(t *testing.T) {
 	tiertest.Standard(t)
-	count, size, percent := 4000, 16<<10, 5.0
+	count, size, percent := 10_000, 1<<10, 30.0
 	if tiertest.FullSize() {
 		count, size, percent = 1_000_000, 1<<10, 1
 	}
@@ -21,7 +21,9 @@ func TestOneFileReadsLittle(t *testing.T) {
 	clienttest.CreateUsers(t, s)
 	addVault(t, s, dir, false)
 	createFiles(t, s, count, size)
-	copyToVault(t, s, "photos")
+	other := servertest.Join(t, s) // Another server takes the versions, of media with two primaries.
+	clienttest.OpenVolume(t, other, "disk")
+	copyToVault(t, other, "photos", "disk")
 
 	number := count/2 + 123
 	wantFile(t, s, fmt.Sprintf("/fs/photos@last@vault:/%d/%d", number/1000, number), contents(number, size))

@@ -205,6 +205,17 @@ func (i *EngineSlot) Check(ctx context.Context) error {
 	return nil
 }
 
+// FlushIndex flushes the engine's index, unless the engine is being replaced.
+func (i *EngineSlot) FlushIndex(ctx context.Context) {
+	if !i.mu.TryRLock() {
+		return
+	}
+	defer i.mu.RUnlock()
+	if e, ok := i.engine.(interface{ FlushIndex(context.Context) }); ok && i.importer() == nil {
+		e.FlushIndex(ctx)
+	}
+}
+
 // close closes the engine permanently.
 func (i *EngineSlot) close(ctx context.Context) error {
 	i.mu.Lock()

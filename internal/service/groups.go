@@ -190,6 +190,10 @@ const heldLife = 30 * time.Second
 
 // HoldGroup implements api.Versions.
 func (b *Backend) HoldGroup(ctx context.Context, r *atollv1.HoldGroupRequest) (*atollv1.HoldGroupResponse, error) {
+	if r.FlushOnly {
+		b.flushIndexes(ctx, r.GetRequest().GetMedia())
+		return &atollv1.HoldGroupResponse{}, nil
+	}
 	var recs []catalog.Medium
 	for _, name := range r.Request.GetMedia() {
 		rec, err := naming.Find(ctx, b.cat, name)

@@ -122,6 +122,7 @@ func (b *Backend) CreateVersion(ctx context.Context, r *atollv1.CreateVersionReq
 	if err != nil {
 		return nil, err
 	}
+	b.flushForCopy(ctx, parts, r.Properties)
 	if len(parts) > 1 {
 		return b.createApart(ctx, parts, recs, r)
 	}

@@ -6537,9 +6537,11 @@ func (x *CreateVersionResponse) GetVersions() []*Version {
 }
 
 type HoldGroupRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Request       *CreateVersionRequest  `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Request *CreateVersionRequest  `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	// Only flush the indexes of the media, and hold nothing; id is empty then.
+	FlushOnly     bool `protobuf:"varint,220,opt,name=flush_only,json=flushOnly,proto3" json:"flush_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6586,6 +6588,13 @@ func (x *HoldGroupRequest) GetRequest() *CreateVersionRequest {
 		return x.Request
 	}
 	return nil
+}
+
+func (x *HoldGroupRequest) GetFlushOnly() bool {
+	if x != nil {
+		return x.FlushOnly
+	}
+	return false
 }
 
 type HoldGroupResponse struct {
@@ -16025,10 +16034,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"F\n" +
 	"\x15CreateVersionResponse\x12-\n" +
-	"\bversions\x18\x01 \x03(\v2\x11.atoll.v1.VersionR\bversions\"\\\n" +
+	"\bversions\x18\x01 \x03(\v2\x11.atoll.v1.VersionR\bversions\"|\n" +
 	"\x10HoldGroupRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x128\n" +
-	"\arequest\x18\x02 \x01(\v2\x1e.atoll.v1.CreateVersionRequestR\arequest\"\x13\n" +
+	"\arequest\x18\x02 \x01(\v2\x1e.atoll.v1.CreateVersionRequestR\arequest\x12\x1e\n" +
+	"\n" +
+	"flush_only\x18\xdc\x01 \x01(\bR\tflushOnly\"\x13\n" +
 	"\x11HoldGroupResponse\"8\n" +
 	"\x12SettleGroupRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
