@@ -11,7 +11,7 @@ import (
 )
 
 func TestOneFileReadsLittle(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	count, size, percent := 10_000, 1<<10, 30.0
 	if tiertest.FullSize() {
 		count, size, percent = 1_000_000, 1<<10, 1
