@@ -87,10 +87,15 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 	return nil
 }
 
+// mediumPrefixes returns the prefixes under which each medium has a directory.
+func mediumPrefixes() []string {
+	return []string{refsPrefix, indexPrefix, packsPrefix, damagePrefix, labelsPrefix, leasesPrefix}
+}
+
 // listMedia returns the media that have any object, with a request for each.
 func (p *pruner) listMedia(ctx context.Context) ([]mediumDir, error) {
 	media := map[mediumDir]bool{}
-	for _, prefix := range []string{refsPrefix, indexPrefix, packsPrefix, damagePrefix, labelsPrefix, leasesPrefix} {
+	for _, prefix := range mediumPrefixes() {
 		for after, more := "", true; more; {
 			more = false
 			err := p.store.List(ctx, prefix, after, func(o objstore.Object) bool {
