@@ -36,6 +36,7 @@ type Store struct {
 // access says how a store is opened.
 type access struct {
 	create   bool
+	count    func(float64) // count is given the size of each read. It may be nil.
 	job      bool          // job selects the store's default timeout and attempts.
 	memory   int64         // memory is the budget of each operation.
 	rate     int64         // rate is this user's limit in bytes per second.
@@ -83,6 +84,9 @@ func open(ctx context.Context, rec catalog.Remote, how access) (_ *Store, err er
 	objects = advised{objects, rec}
 	if rec.ReadOnly {
 		objects, bucket = readOnly{objects}, nil
+	}
+	if how.count != nil {
+		objects = counted{objects, how.count}
 	}
 	if how.throttle != nil {
 		objects = throttled{objects, how.throttle}
