@@ -13908,8 +13908,11 @@ type Mirror struct {
 	ReceivedBytes int64                  `protobuf:"varint,10,opt,name=received_bytes,json=receivedBytes,proto3" json:"received_bytes,omitempty"` // for that snapshot, by a follower
 	PendingBytes  int64                  `protobuf:"varint,11,opt,name=pending_bytes,json=pendingBytes,proto3" json:"pending_bytes,omitempty"`    // received of the next one
 	Diverged      bool                   `protobuf:"varint,12,opt,name=diverged,proto3" json:"diverged,omitempty"`                                // it has changes that the source lacks, and waits for ResyncMirror
-	Error         string                 `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`                                       // why the last attempt failed
+	Error         string                 `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`                                       // why the last attempt failed, or else the problem's text
 	Hint          string                 `protobuf:"bytes,14,opt,name=hint,proto3" json:"hint,omitempty"`
+	Problem       *Problem               `protobuf:"bytes,210,opt,name=problem,proto3" json:"problem,omitempty"`     // mirror-split-brain, mirror-no-source or mirror-diverged
+	Snapshots     []string               `protobuf:"bytes,211,rep,name=snapshots,proto3" json:"snapshots,omitempty"` // IDs of all snapshots here, oldest first
+	Revision      string                 `protobuf:"bytes,212,opt,name=revision,proto3" json:"revision,omitempty"`   // changes with the role and the newest snapshot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14038,6 +14041,27 @@ func (x *Mirror) GetError() string {
 func (x *Mirror) GetHint() string {
 	if x != nil {
 		return x.Hint
+	}
+	return ""
+}
+
+func (x *Mirror) GetProblem() *Problem {
+	if x != nil {
+		return x.Problem
+	}
+	return nil
+}
+
+func (x *Mirror) GetSnapshots() []string {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *Mirror) GetRevision() string {
+	if x != nil {
+		return x.Revision
 	}
 	return ""
 }
@@ -15071,6 +15095,110 @@ func (x *ExchangeMirrorResponse) GetFresh() bool {
 	return false
 }
 
+type ReportMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Revision      string                 `protobuf:"bytes,3,opt,name=revision,proto3" json:"revision,omitempty"` // of the answering cluster's side; the report is ignored if that has changed
+	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`   // its code; empty for none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportMirrorRequest) Reset() {
+	*x = ReportMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[231]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportMirrorRequest) ProtoMessage() {}
+
+func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[231]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
+func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{231}
+}
+
+func (x *ReportMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+type ReportMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportMirrorResponse) Reset() {
+	*x = ReportMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[232]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportMirrorResponse) ProtoMessage() {}
+
+func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[232]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
+func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{232}
+}
+
 type GetMirrorPagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -15085,7 +15213,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15097,7 +15225,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15110,7 +15238,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -15168,7 +15296,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15180,7 +15308,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15193,7 +15321,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -15238,7 +15366,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15250,7 +15378,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15263,7 +15391,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -15317,7 +15445,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15329,7 +15457,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15342,7 +15470,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -15363,7 +15491,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15375,7 +15503,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15388,7 +15516,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -15426,7 +15554,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15438,7 +15566,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15451,7 +15579,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -15509,7 +15637,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15521,7 +15649,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15534,7 +15662,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -15571,7 +15699,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15583,7 +15711,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15596,7 +15724,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *Key) GetKey() []byte {
@@ -15647,7 +15775,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15659,7 +15787,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15672,7 +15800,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -15722,7 +15850,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15734,7 +15862,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15747,7 +15875,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -15794,7 +15922,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15806,7 +15934,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15819,7 +15947,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -15882,7 +16010,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15894,7 +16022,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15907,7 +16035,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -15940,7 +16068,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15952,7 +16080,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15965,7 +16093,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -15983,7 +16111,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15995,7 +16123,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16008,7 +16136,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 type AddNodeResponse struct {
@@ -16021,7 +16149,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16033,7 +16161,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16046,7 +16174,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -17218,7 +17346,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x120\n" +
 	"\x05since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
-	"\x05state\x18\b \x01(\tR\x05state\"\x9b\x03\n" +
+	"\x05state\x18\b \x01(\tR\x05state\"\x85\x04\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -17234,7 +17362,10 @@ const file_atoll_proto_rawDesc = "" +
 	"\rpending_bytes\x18\v \x01(\x03R\fpendingBytes\x12\x1a\n" +
 	"\bdiverged\x18\f \x01(\bR\bdiverged\x12\x14\n" +
 	"\x05error\x18\r \x01(\tR\x05error\x12\x12\n" +
-	"\x04hint\x18\x0e \x01(\tR\x04hint\"\xee\x01\n" +
+	"\x04hint\x18\x0e \x01(\tR\x04hint\x12,\n" +
+	"\aproblem\x18\xd2\x01 \x01(\v2\x11.atoll.v1.ProblemR\aproblem\x12\x1d\n" +
+	"\tsnapshots\x18\xd3\x01 \x03(\tR\tsnapshots\x12\x1b\n" +
+	"\brevision\x18\xd4\x01 \x01(\tR\brevision\"\xee\x01\n" +
 	"\x13CreateMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
@@ -17312,7 +17443,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12\x16\n" +
 	"\x06newest\x18\x03 \x01(\tR\x06newest\x12.\n" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"\x99\x01\n" +
+	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"o\n" +
+	"\x13ReportMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\tR\brevision\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\"\x16\n" +
+	"\x14ReportMirrorResponse\"\x99\x01\n" +
 	"\x15GetMirrorPagesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
@@ -17507,7 +17644,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05Mount\x12\x16.atoll.v1.MountRequest\x1a\x13.atoll.v1.MountInfo\x12>\n" +
 	"\aUnmount\x12\x18.atoll.v1.UnmountRequest\x1a\x19.atoll.v1.UnmountResponse\x12G\n" +
 	"\n" +
-	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xfd\x06\n" +
+	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xcc\a\n" +
 	"\rMirrorService\x12?\n" +
 	"\fCreateMirror\x12\x1d.atoll.v1.CreateMirrorRequest\x1a\x10.atoll.v1.Mirror\x12J\n" +
 	"\vListMirrors\x12\x1c.atoll.v1.ListMirrorsRequest\x1a\x1d.atoll.v1.ListMirrorsResponse\x12?\n" +
@@ -17519,7 +17656,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\fResyncMirror\x12\x1d.atoll.v1.ResyncMirrorRequest\x1a\x1e.atoll.v1.ResyncMirrorResponse\x12M\n" +
 	"\fRemoveMirror\x12\x1d.atoll.v1.RemoveMirrorRequest\x1a\x1e.atoll.v1.RemoveMirrorResponse\x12J\n" +
 	"\vShareMirror\x12\x1c.atoll.v1.ShareMirrorRequest\x1a\x1d.atoll.v1.ShareMirrorResponse\x12S\n" +
-	"\x0eExchangeMirror\x12\x1f.atoll.v1.ExchangeMirrorRequest\x1a .atoll.v1.ExchangeMirrorResponse\x12U\n" +
+	"\x0eExchangeMirror\x12\x1f.atoll.v1.ExchangeMirrorRequest\x1a .atoll.v1.ExchangeMirrorResponse\x12M\n" +
+	"\fReportMirror\x12\x1d.atoll.v1.ReportMirrorRequest\x1a\x1e.atoll.v1.ReportMirrorResponse\x12U\n" +
 	"\x0eGetMirrorPages\x12\x1f.atoll.v1.GetMirrorPagesRequest\x1a .atoll.v1.GetMirrorPagesResponse0\x01\x12G\n" +
 	"\n" +
 	"StepMirror\x12\x1b.atoll.v1.StepMirrorRequest\x1a\x1c.atoll.v1.StepMirrorResponse2\xa7\x04\n" +
@@ -17554,7 +17692,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 255)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 257)
 var file_atoll_proto_goTypes = []any{
 	(*Encryption)(nil),                // 0: atoll.v1.Encryption
 	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
@@ -17787,38 +17925,40 @@ var file_atoll_proto_goTypes = []any{
 	(*MirrorLayout)(nil),              // 228: atoll.v1.MirrorLayout
 	(*ExchangeMirrorRequest)(nil),     // 229: atoll.v1.ExchangeMirrorRequest
 	(*ExchangeMirrorResponse)(nil),    // 230: atoll.v1.ExchangeMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 231: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 232: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 233: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 234: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 235: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 236: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 237: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 238: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 239: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 240: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 241: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 242: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 243: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 244: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 245: atoll.v1.AddNodeResponse
-	nil,                               // 246: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 247: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 248: atoll.v1.Version.PropertiesEntry
-	nil,                               // 249: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 250: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 251: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 252: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 253: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 254: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 255: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 256: google.protobuf.Duration
+	(*ReportMirrorRequest)(nil),       // 231: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),      // 232: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 233: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 234: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 235: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 236: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 237: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 238: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 239: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 240: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 241: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 242: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 243: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 244: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 245: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 246: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 247: atoll.v1.AddNodeResponse
+	nil,                               // 248: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 249: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 250: atoll.v1.Version.PropertiesEntry
+	nil,                               // 251: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 252: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 253: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 254: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 255: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 256: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 257: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 258: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	255, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	257, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
@@ -17826,69 +17966,69 @@ var file_atoll_proto_depIdxs = []int32{
 	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
 	165, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
 	180, // 10: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	256, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	255, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	255, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	258, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	257, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	257, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	19,  // 14: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	256, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	255, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	258, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	257, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	20,  // 17: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	25,  // 18: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	256, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	258, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	30,  // 20: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	256, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	255, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	258, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	257, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	37,  // 23: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	52,  // 24: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	48,  // 25: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	255, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	255, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	256, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	255, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	255, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	257, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	257, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	258, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	257, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	257, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	56,  // 31: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	255, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	255, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	255, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	255, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	255, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	257, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	257, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	257, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	257, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	257, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	65,  // 37: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	67,  // 38: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	66,  // 39: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	256, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	256, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	255, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	246, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	258, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	258, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	257, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	248, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
 	136, // 44: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	255, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	257, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	69,  // 46: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
 	164, // 47: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	255, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	257, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	69,  // 49: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	69,  // 50: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	247, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	249, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
 	136, // 52: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
 	68,  // 53: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	68,  // 54: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	255, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	255, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	248, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	249, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	257, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	257, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	250, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	251, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	94,  // 59: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	95,  // 60: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	94,  // 61: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
 	94,  // 62: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 63: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 64: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	250, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	252, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	112, // 66: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
 	116, // 67: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
 	115, // 68: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	251, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	255, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	252, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	253, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	257, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	254, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
 	126, // 72: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	253, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	255, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
 	137, // 74: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
 	137, // 75: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
 	137, // 76: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
@@ -17896,27 +18036,27 @@ var file_atoll_proto_depIdxs = []int32{
 	137, // 78: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
 	137, // 79: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
 	136, // 80: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	255, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	255, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	255, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	255, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	257, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	257, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	257, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	257, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
 	141, // 85: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	255, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	255, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	257, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	257, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
 	148, // 88: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	256, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	255, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	255, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	255, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	258, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	257, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	257, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	257, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
 	167, // 93: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
 	158, // 94: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	255, // 95: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	255, // 96: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	255, // 97: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	256, // 98: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	257, // 95: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	257, // 96: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	257, // 97: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	258, // 98: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
 	164, // 99: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	255, // 100: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	255, // 101: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	257, // 100: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	257, // 101: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
 	9,   // 102: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
 	158, // 103: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
 	163, // 104: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
@@ -17924,301 +18064,304 @@ var file_atoll_proto_depIdxs = []int32{
 	163, // 106: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
 	165, // 107: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
 	164, // 108: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	256, // 109: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	255, // 110: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	258, // 109: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	257, // 110: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
 	179, // 111: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
 	179, // 112: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
 	180, // 113: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	166, // 114: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	255, // 115: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	256, // 116: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	257, // 115: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	258, // 116: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
 	194, // 117: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	256, // 118: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	255, // 119: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	255, // 120: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	256, // 121: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	258, // 118: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	257, // 119: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	257, // 120: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	258, // 121: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
 	201, // 122: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	255, // 123: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	257, // 123: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
 	202, // 124: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
 	202, // 125: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
 	202, // 126: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
 	202, // 127: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
 	202, // 128: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	255, // 129: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	257, // 129: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
 	12,  // 130: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
 	209, // 131: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
 	212, // 132: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	255, // 133: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	256, // 134: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	255, // 135: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	256, // 136: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	213, // 137: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	256, // 138: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	213, // 139: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	256, // 140: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	227, // 141: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	228, // 142: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	254, // 143: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	256, // 144: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	255, // 145: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	228, // 146: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 147: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	235, // 148: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	255, // 149: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	238, // 150: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	255, // 151: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	238, // 152: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	241, // 153: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	255, // 154: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	241, // 155: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	256, // 156: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 157: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 158: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 159: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 160: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 161: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 162: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 163: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 164: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 165: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 166: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 167: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 168: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 169: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 170: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 171: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 172: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 173: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 174: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 175: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 176: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 177: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 178: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 179: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 180: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 181: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 182: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 183: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 184: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 185: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 186: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 187: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 188: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 189: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 190: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 191: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 192: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 193: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 194: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 195: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 196: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 197: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 198: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 199: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 200: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 201: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 202: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 203: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 204: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 205: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 206: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 207: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 208: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 209: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 210: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 211: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 212: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 213: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 214: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 215: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 216: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 217: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 218: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 219: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 220: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 221: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 222: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 223: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 224: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 225: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 226: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 227: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 228: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 229: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 230: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 231: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 232: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 233: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 234: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	169, // 235: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	170, // 236: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	172, // 237: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	174, // 238: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	175, // 239: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	177, // 240: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	178, // 241: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	181, // 242: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	183, // 243: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	184, // 244: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	186, // 245: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	188, // 246: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	190, // 247: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	191, // 248: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	192, // 249: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	193, // 250: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	195, // 251: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	197, // 252: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	214, // 253: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	215, // 254: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	217, // 255: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	218, // 256: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	219, // 257: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	220, // 258: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	221, // 259: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	223, // 260: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	225, // 261: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	229, // 262: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	231, // 263: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	233, // 264: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	199, // 265: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	203, // 266: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	205, // 267: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	207, // 268: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	210, // 269: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	236, // 270: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	239, // 271: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 272: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 273: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 274: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 275: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	242, // 276: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	244, // 277: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 278: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 279: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 280: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 281: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 282: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 283: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 284: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 285: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 286: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 287: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 288: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 289: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 290: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 291: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 292: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 293: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 294: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 295: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 296: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 297: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 298: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 299: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 300: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 301: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 302: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 303: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 304: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 305: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 306: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 307: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 308: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 309: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 310: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 311: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 312: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 313: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 314: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 315: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 316: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 317: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 318: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 319: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 320: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 321: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 322: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 323: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 324: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 325: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 326: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 327: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 328: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 329: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 330: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 331: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 332: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 333: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 334: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 335: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 336: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 337: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 338: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 339: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 340: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 341: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 342: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 343: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 344: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 345: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 346: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 347: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 348: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 349: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 350: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 351: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 352: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 353: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 354: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 355: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 356: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	171, // 357: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	173, // 358: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 359: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	176, // 360: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 361: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 362: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	182, // 363: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	179, // 364: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	185, // 365: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	187, // 366: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	189, // 367: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 368: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 369: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 370: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	194, // 371: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	196, // 372: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	198, // 373: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	213, // 374: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	216, // 375: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	213, // 376: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	213, // 377: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	213, // 378: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	213, // 379: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	222, // 380: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	224, // 381: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	226, // 382: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	230, // 383: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	232, // 384: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	234, // 385: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	200, // 386: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	204, // 387: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	206, // 388: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	208, // 389: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	211, // 390: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	237, // 391: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	240, // 392: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 393: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 394: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 395: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 396: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	243, // 397: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	245, // 398: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	278, // [278:399] is the sub-list for method output_type
-	157, // [157:278] is the sub-list for method input_type
-	157, // [157:157] is the sub-list for extension type_name
-	157, // [157:157] is the sub-list for extension extendee
-	0,   // [0:157] is the sub-list for field type_name
+	257, // 133: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	258, // 134: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	257, // 135: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	12,  // 136: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	258, // 137: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	213, // 138: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	258, // 139: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	213, // 140: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	258, // 141: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	227, // 142: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	228, // 143: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	256, // 144: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	258, // 145: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	257, // 146: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	228, // 147: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 148: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	237, // 149: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	257, // 150: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	240, // 151: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	257, // 152: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	240, // 153: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	243, // 154: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	257, // 155: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	243, // 156: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	258, // 157: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 158: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 159: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 160: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 161: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 162: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 163: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 164: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 165: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 166: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 167: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 168: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 169: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 170: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 171: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 172: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 173: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 174: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 175: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 176: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 177: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 178: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 179: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 180: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 181: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 182: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 183: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 184: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 185: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 186: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 187: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 188: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 189: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 190: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 191: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 192: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 193: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 194: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 195: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 196: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 197: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 198: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 199: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 200: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 201: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 202: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 203: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 204: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 205: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 206: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 207: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 208: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 209: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 210: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 211: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 212: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 213: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 214: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 215: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 216: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 217: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 218: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 219: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 220: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 221: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 222: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 223: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 224: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 225: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 226: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 227: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 228: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 229: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 230: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 231: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 232: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 233: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 234: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 235: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	169, // 236: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	170, // 237: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	172, // 238: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	174, // 239: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	175, // 240: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	177, // 241: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	178, // 242: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	181, // 243: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	183, // 244: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	184, // 245: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	186, // 246: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	188, // 247: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	190, // 248: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	191, // 249: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	192, // 250: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	193, // 251: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	195, // 252: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	197, // 253: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	214, // 254: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	215, // 255: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	217, // 256: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	218, // 257: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	219, // 258: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	220, // 259: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	221, // 260: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	223, // 261: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	225, // 262: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	229, // 263: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	231, // 264: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	233, // 265: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	235, // 266: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	199, // 267: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	203, // 268: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	205, // 269: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	207, // 270: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	210, // 271: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	238, // 272: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	241, // 273: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 274: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 275: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 276: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 277: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	244, // 278: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	246, // 279: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 280: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 281: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 282: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 283: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 284: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 285: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 286: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 287: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 288: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 289: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 290: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 291: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 292: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 293: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 294: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 295: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 296: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 297: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 298: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 299: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 300: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 301: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 302: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 303: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 304: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 305: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 306: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 307: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 308: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 309: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 310: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 311: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 312: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 313: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 314: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 315: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 316: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 317: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 318: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 319: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 320: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 321: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 322: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 323: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 324: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 325: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 326: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 327: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 328: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 329: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 330: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 331: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 332: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 333: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 334: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 335: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 336: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 337: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 338: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 339: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 340: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 341: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 342: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 343: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 344: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 345: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 346: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 347: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 348: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 349: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 350: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 351: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 352: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 353: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 354: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 355: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 356: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 357: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 358: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	171, // 359: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	173, // 360: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 361: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	176, // 362: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 363: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 364: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	182, // 365: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	179, // 366: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	185, // 367: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	187, // 368: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	189, // 369: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 370: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 371: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 372: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	194, // 373: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	196, // 374: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	198, // 375: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	213, // 376: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	216, // 377: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	213, // 378: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	213, // 379: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	213, // 380: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	213, // 381: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	222, // 382: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	224, // 383: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	226, // 384: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	230, // 385: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	232, // 386: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	234, // 387: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	236, // 388: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	200, // 389: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	204, // 390: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	206, // 391: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	208, // 392: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	211, // 393: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	239, // 394: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	242, // 395: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 396: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 397: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 398: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 399: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	245, // 400: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	247, // 401: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	280, // [280:402] is the sub-list for method output_type
+	158, // [158:280] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -18239,7 +18382,7 @@ func file_atoll_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   255,
+			NumMessages:   257,
 			NumExtensions: 0,
 			NumServices:   14,
 		},
