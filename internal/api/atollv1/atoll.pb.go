@@ -625,11 +625,12 @@ type GetStatusResponse struct {
 	DefaultReplicas   int32 `protobuf:"varint,26,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`         // that usable space is computed with
 	MediaBelowDefault int32 `protobuf:"varint,27,opt,name=media_below_default,json=mediaBelowDefault,proto3" json:"media_below_default,omitempty"` // replicated media with fewer replicas than that
 	// Of raw_total_bytes; what is left of it is free.
-	RawUsedBytes        int64            `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
-	RawReservedBytes    int64            `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
-	RawReclaimableBytes int64            `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
-	Encryption          *Encryption      `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`
-	Remotes             []*RemoteSummary `protobuf:"bytes,120,rep,name=remotes,proto3" json:"remotes,omitempty"` // for administrators
+	RawUsedBytes        int64             `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
+	RawReservedBytes    int64             `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
+	RawReclaimableBytes int64             `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
+	Encryption          *Encryption       `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`
+	Remotes             []*RemoteSummary  `protobuf:"bytes,120,rep,name=remotes,proto3" json:"remotes,omitempty"`         // for administrators
+	Unprotected         *UnprotectedMedia `protobuf:"bytes,230,opt,name=unprotected,proto3" json:"unprotected,omitempty"` // for administrators, once a remote exists
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -884,6 +885,13 @@ func (x *GetStatusResponse) GetEncryption() *Encryption {
 func (x *GetStatusResponse) GetRemotes() []*RemoteSummary {
 	if x != nil {
 		return x.Remotes
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetUnprotected() *UnprotectedMedia {
+	if x != nil {
+		return x.Unprotected
 	}
 	return nil
 }
@@ -10678,6 +10686,7 @@ type CopyState struct {
 	Failed        bool                   `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`   // the last attempt did
 	Error         string                 `protobuf:"bytes,11,opt,name=error,proto3" json:"error,omitempty"`      // why; only in ListRemotes
 	Trashed       bool                   `protobuf:"varint,12,opt,name=trashed,proto3" json:"trashed,omitempty"` // the medium is in the trash
+	Rule          string                 `protobuf:"bytes,230,opt,name=rule,proto3" json:"rule,omitempty"`       // that copies the medium
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10794,6 +10803,13 @@ func (x *CopyState) GetTrashed() bool {
 		return x.Trashed
 	}
 	return false
+}
+
+func (x *CopyState) GetRule() string {
+	if x != nil {
+		return x.Rule
+	}
+	return ""
 }
 
 // RemoteSummary sums up the copies at one remote.
@@ -11649,6 +11665,7 @@ type SetRemoteScheduleRequest struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Keep          string                 `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"` // empty: as the medium's schedule says now
 	Off           bool                   `protobuf:"varint,4,opt,name=off,proto3" json:"off,omitempty"`
+	Together      []string               `protobuf:"bytes,230,rep,name=together,proto3" json:"together,omitempty"` // scheduled media to copy now, as of one instant
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11711,6 +11728,531 @@ func (x *SetRemoteScheduleRequest) GetOff() bool {
 	return false
 }
 
+func (x *SetRemoteScheduleRequest) GetTogether() []string {
+	if x != nil {
+		return x.Together
+	}
+	return nil
+}
+
+// RemoteRule has media copied to a store on a schedule, all as of one instant.
+type RemoteRule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`
+	Paths         []string               `protobuf:"bytes,3,rep,name=paths,proto3" json:"paths,omitempty"` // of media and directories; empty: all media
+	Keep          string                 `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`   // the schedule and the retention
+	Paused        bool                   `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"`
+	Interval      *durationpb.Duration   `protobuf:"bytes,6,opt,name=interval,proto3" json:"interval,omitempty"`
+	Media         int32                  `protobuf:"varint,7,opt,name=media,proto3" json:"media,omitempty"` // that it copies now
+	Last          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last,proto3" json:"last,omitempty"`    // when it last began to copy them
+	Error         string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`  // what went wrong then
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteRule) Reset() {
+	*x = RemoteRule{}
+	mi := &file_atoll_proto_msgTypes[179]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteRule) ProtoMessage() {}
+
+func (x *RemoteRule) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[179]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
+func (*RemoteRule) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{179}
+}
+
+func (x *RemoteRule) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoteRule) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *RemoteRule) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *RemoteRule) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *RemoteRule) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetMedia() int32 {
+	if x != nil {
+		return x.Media
+	}
+	return 0
+}
+
+func (x *RemoteRule) GetLast() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Last
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+// UnprotectedMedia are those that no active rule, remote schedule or mirror covers.
+type UnprotectedMedia struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         int32                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	Names         []string               `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"` // the first 5 in GetStatus, else the first 10,000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnprotectedMedia) Reset() {
+	*x = UnprotectedMedia{}
+	mi := &file_atoll_proto_msgTypes[180]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnprotectedMedia) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnprotectedMedia) ProtoMessage() {}
+
+func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[180]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
+func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{180}
+}
+
+func (x *UnprotectedMedia) GetCount() int32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *UnprotectedMedia) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+type SetRemoteRuleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`
+	Paths         []string               `protobuf:"bytes,3,rep,name=paths,proto3" json:"paths,omitempty"` // of media and directories, which need not exist
+	All           bool                   `protobuf:"varint,4,opt,name=all,proto3" json:"all,omitempty"`    // instead: all media
+	Keep          string                 `protobuf:"bytes,5,opt,name=keep,proto3" json:"keep,omitempty"`   // such as hourly=24,daily=30
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteRuleRequest) Reset() {
+	*x = SetRemoteRuleRequest{}
+	mi := &file_atoll_proto_msgTypes[181]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteRuleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteRuleRequest) ProtoMessage() {}
+
+func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[181]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
+func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{181}
+}
+
+func (x *SetRemoteRuleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetRemoteRuleRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *SetRemoteRuleRequest) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *SetRemoteRuleRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *SetRemoteRuleRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+type SetRemoteRuleResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rule          *RemoteRule            `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
+	Notes         []string               `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteRuleResponse) Reset() {
+	*x = SetRemoteRuleResponse{}
+	mi := &file_atoll_proto_msgTypes[182]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteRuleResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteRuleResponse) ProtoMessage() {}
+
+func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[182]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
+func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{182}
+}
+
+func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
+	if x != nil {
+		return x.Rule
+	}
+	return nil
+}
+
+func (x *SetRemoteRuleResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+type UpdateRemoteRuleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Paused        *bool                  `protobuf:"varint,2,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
+	Run           bool                   `protobuf:"varint,3,opt,name=run,proto3" json:"run,omitempty"` // copy as soon as the rule's earlier copies have ended
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateRemoteRuleRequest) Reset() {
+	*x = UpdateRemoteRuleRequest{}
+	mi := &file_atoll_proto_msgTypes[183]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateRemoteRuleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateRemoteRuleRequest) ProtoMessage() {}
+
+func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[183]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
+func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{183}
+}
+
+func (x *UpdateRemoteRuleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UpdateRemoteRuleRequest) GetPaused() bool {
+	if x != nil && x.Paused != nil {
+		return *x.Paused
+	}
+	return false
+}
+
+func (x *UpdateRemoteRuleRequest) GetRun() bool {
+	if x != nil {
+		return x.Run
+	}
+	return false
+}
+
+type RemoveRemoteRuleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteRuleRequest) Reset() {
+	*x = RemoveRemoteRuleRequest{}
+	mi := &file_atoll_proto_msgTypes[184]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteRuleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteRuleRequest) ProtoMessage() {}
+
+func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[184]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{184}
+}
+
+func (x *RemoveRemoteRuleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type RemoveRemoteRuleResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteRuleResponse) Reset() {
+	*x = RemoveRemoteRuleResponse{}
+	mi := &file_atoll_proto_msgTypes[185]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteRuleResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteRuleResponse) ProtoMessage() {}
+
+func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[185]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{185}
+}
+
+type ListRemoteRulesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemoteRulesRequest) Reset() {
+	*x = ListRemoteRulesRequest{}
+	mi := &file_atoll_proto_msgTypes[186]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemoteRulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemoteRulesRequest) ProtoMessage() {}
+
+func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[186]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
+func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{186}
+}
+
+type ListRemoteRulesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rules         []*RemoteRule          `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
+	Unprotected   *UnprotectedMedia      `protobuf:"bytes,2,opt,name=unprotected,proto3" json:"unprotected,omitempty"` // absent without a remote
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemoteRulesResponse) Reset() {
+	*x = ListRemoteRulesResponse{}
+	mi := &file_atoll_proto_msgTypes[187]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemoteRulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemoteRulesResponse) ProtoMessage() {}
+
+func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[187]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
+func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{187}
+}
+
+func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *ListRemoteRulesResponse) GetUnprotected() *UnprotectedMedia {
+	if x != nil {
+		return x.Unprotected
+	}
+	return nil
+}
+
 type ListCopiesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
@@ -11721,7 +12263,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11733,7 +12275,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11746,7 +12288,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -11773,7 +12315,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11785,7 +12327,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11798,7 +12340,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -11827,7 +12369,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11839,7 +12381,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11852,7 +12394,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -11899,7 +12441,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11911,7 +12453,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11924,7 +12466,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -11995,7 +12537,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12007,7 +12549,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12020,7 +12562,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -12067,7 +12609,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12079,7 +12621,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12092,7 +12634,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *MountRequest) GetName() string {
@@ -12150,7 +12692,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12162,7 +12704,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12175,7 +12717,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *MountInfo) GetName() string {
@@ -12223,7 +12765,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12235,7 +12777,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12248,7 +12790,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -12273,7 +12815,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12285,7 +12827,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12298,7 +12840,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 type ListMountsRequest struct {
@@ -12309,7 +12851,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12321,7 +12863,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12334,7 +12876,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 type ListMountsResponse struct {
@@ -12346,7 +12888,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12358,7 +12900,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12371,7 +12913,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -12390,7 +12932,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12402,7 +12944,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12415,7 +12957,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -12437,7 +12979,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12449,7 +12991,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12462,7 +13004,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -12513,7 +13055,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12525,7 +13067,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12538,7 +13080,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -12635,7 +13177,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12647,7 +13189,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12660,7 +13202,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -12686,7 +13228,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12698,7 +13240,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12711,7 +13253,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -12730,7 +13272,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12742,7 +13284,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12755,7 +13297,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -12773,7 +13315,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12785,7 +13327,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12798,7 +13340,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -12818,7 +13360,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12830,7 +13372,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12843,7 +13385,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -12911,7 +13453,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12923,7 +13465,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12936,7 +13478,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -12962,7 +13504,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12974,7 +13516,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12987,7 +13529,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -13052,7 +13594,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13064,7 +13606,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13077,7 +13619,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -13166,7 +13708,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13178,7 +13720,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13191,7 +13733,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -13212,7 +13754,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13224,7 +13766,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13237,7 +13779,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -13277,7 +13819,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13289,7 +13831,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13302,7 +13844,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *Client) GetProtocol() string {
@@ -13386,7 +13928,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13398,7 +13940,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13411,7 +13953,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *Mirror) GetName() string {
@@ -13548,7 +14090,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13560,7 +14102,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13573,7 +14115,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -13634,7 +14176,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13646,7 +14188,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13659,7 +14201,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -13678,7 +14220,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13690,7 +14232,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13703,7 +14245,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -13723,7 +14265,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13735,7 +14277,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13748,7 +14290,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -13776,7 +14318,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13788,7 +14330,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13801,7 +14343,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -13835,7 +14377,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13847,7 +14389,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13860,7 +14402,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -13886,7 +14428,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13898,7 +14440,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13911,7 +14453,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -13930,7 +14472,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13942,7 +14484,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13955,7 +14497,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -13975,7 +14517,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13987,7 +14529,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14000,7 +14542,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -14027,7 +14569,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14039,7 +14581,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14052,7 +14594,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -14078,7 +14620,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14090,7 +14632,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14103,7 +14645,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -14125,7 +14667,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14137,7 +14679,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14150,7 +14692,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -14191,7 +14733,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14203,7 +14745,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14216,7 +14758,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -14248,7 +14790,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14260,7 +14802,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14273,7 +14815,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -14339,7 +14881,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14351,7 +14893,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14364,7 +14906,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -14416,7 +14958,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14428,7 +14970,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14441,7 +14983,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -14499,7 +15041,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14511,7 +15053,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14524,7 +15066,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -14574,7 +15116,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14586,7 +15128,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14599,7 +15141,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -14638,7 +15180,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14650,7 +15192,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14663,7 +15205,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 type GetMirrorPagesRequest struct {
@@ -14680,7 +15222,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14692,7 +15234,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14705,7 +15247,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -14763,7 +15305,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14775,7 +15317,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14788,7 +15330,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -14833,7 +15375,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14845,7 +15387,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14858,7 +15400,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -14912,7 +15454,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14924,7 +15466,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14937,7 +15479,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -14958,7 +15500,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14970,7 +15512,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14983,7 +15525,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -15021,7 +15563,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15033,7 +15575,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15046,7 +15588,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -15104,7 +15646,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15116,7 +15658,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15129,7 +15671,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -15166,7 +15708,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15178,7 +15720,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15191,7 +15733,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *Key) GetKey() []byte {
@@ -15242,7 +15784,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15254,7 +15796,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15267,7 +15809,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -15317,7 +15859,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15329,7 +15871,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15342,7 +15884,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -15389,7 +15931,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15401,7 +15943,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15414,7 +15956,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -15477,7 +16019,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15489,7 +16031,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15502,7 +16044,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -15535,7 +16077,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15547,7 +16089,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15560,7 +16102,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -15578,7 +16120,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15590,7 +16132,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15603,7 +16145,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 type AddNodeResponse struct {
@@ -15616,7 +16158,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15628,7 +16170,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15641,7 +16183,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -15698,7 +16240,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
-	"\x10GetStatusRequest\"\xa2\t\n" +
+	"\x10GetStatusRequest\"\xe1\t\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -15737,7 +16279,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"encryption\x18\xa0\x01 \x01(\v2\x14.atoll.v1.EncryptionR\n" +
 	"encryption\x121\n" +
-	"\aremotes\x18x \x03(\v2\x17.atoll.v1.RemoteSummaryR\aremotes\"w\n" +
+	"\aremotes\x18x \x03(\v2\x17.atoll.v1.RemoteSummaryR\aremotes\x12=\n" +
+	"\vunprotected\x18\xe6\x01 \x01(\v2\x1a.atoll.v1.UnprotectedMediaR\vunprotected\"w\n" +
 	"\aProblem\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x16\n" +
@@ -16558,7 +17101,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05proxy\x18\xc9\x01 \x01(\tR\x05proxy\x12\"\n" +
 	"\fvirtual_host\x18\xca\x01 \x01(\bR\vvirtualHost\x12\x15\n" +
 	"\x05store\x18\xcb\x01 \x01(\tR\x05store\x12\x1d\n" +
-	"\tversioned\x18\xcc\x01 \x01(\bR\tversioned\"\xfe\x02\n" +
+	"\tversioned\x18\xcc\x01 \x01(\bR\tversioned\"\x93\x03\n" +
 	"\tCopyState\x12\x16\n" +
 	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -16572,7 +17115,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06failed\x18\n" +
 	" \x01(\bR\x06failed\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x18\n" +
-	"\atrashed\x18\f \x01(\bR\atrashed\"\x80\x01\n" +
+	"\atrashed\x18\f \x01(\bR\atrashed\x12\x13\n" +
+	"\x04rule\x18\xe6\x01 \x01(\tR\x04rule\"\x80\x01\n" +
 	"\rRemoteSummary\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05media\x18\x02 \x01(\x05R\x05media\x12\x18\n" +
@@ -16637,12 +17181,48 @@ const file_atoll_proto_rawDesc = "" +
 	"\x13CopyToRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x14\n" +
 	"\x05media\x18\x02 \x03(\tR\x05media\x12\x12\n" +
-	"\x04rate\x18\x03 \x01(\x03R\x04rate\"l\n" +
+	"\x04rate\x18\x03 \x01(\x03R\x04rate\"\x89\x01\n" +
 	"\x18SetRemoteScheduleRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04keep\x18\x03 \x01(\tR\x04keep\x12\x10\n" +
-	"\x03off\x18\x04 \x01(\bR\x03off\"?\n" +
+	"\x03off\x18\x04 \x01(\bR\x03off\x12\x1b\n" +
+	"\btogether\x18\xe6\x01 \x03(\tR\btogether\"\x8d\x02\n" +
+	"\n" +
+	"RemoteRule\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
+	"\x05paths\x18\x03 \x03(\tR\x05paths\x12\x12\n" +
+	"\x04keep\x18\x04 \x01(\tR\x04keep\x12\x16\n" +
+	"\x06paused\x18\x05 \x01(\bR\x06paused\x125\n" +
+	"\binterval\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x14\n" +
+	"\x05media\x18\a \x01(\x05R\x05media\x12.\n" +
+	"\x04last\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x04last\x12\x14\n" +
+	"\x05error\x18\t \x01(\tR\x05error\">\n" +
+	"\x10UnprotectedMedia\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x05R\x05count\x12\x14\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\"~\n" +
+	"\x14SetRemoteRuleRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
+	"\x05paths\x18\x03 \x03(\tR\x05paths\x12\x10\n" +
+	"\x03all\x18\x04 \x01(\bR\x03all\x12\x12\n" +
+	"\x04keep\x18\x05 \x01(\tR\x04keep\"W\n" +
+	"\x15SetRemoteRuleResponse\x12(\n" +
+	"\x04rule\x18\x01 \x01(\v2\x14.atoll.v1.RemoteRuleR\x04rule\x12\x14\n" +
+	"\x05notes\x18\x02 \x03(\tR\x05notes\"g\n" +
+	"\x17UpdateRemoteRuleRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
+	"\x06paused\x18\x02 \x01(\bH\x00R\x06paused\x88\x01\x01\x12\x10\n" +
+	"\x03run\x18\x03 \x01(\bR\x03runB\t\n" +
+	"\a_paused\"-\n" +
+	"\x17RemoveRemoteRuleRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x1a\n" +
+	"\x18RemoveRemoteRuleResponse\"\x18\n" +
+	"\x16ListRemoteRulesRequest\"\x83\x01\n" +
+	"\x17ListRemoteRulesResponse\x12*\n" +
+	"\x05rules\x18\x01 \x03(\v2\x14.atoll.v1.RemoteRuleR\x05rules\x12<\n" +
+	"\vunprotected\x18\x02 \x01(\v2\x1a.atoll.v1.UnprotectedMediaR\vunprotected\"?\n" +
 	"\x11ListCopiesRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"V\n" +
@@ -17053,7 +17633,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\tListTasks\x12\x1a.atoll.v1.ListTasksRequest\x1a\x1b.atoll.v1.ListTasksResponse\x123\n" +
 	"\aGetTask\x12\x18.atoll.v1.GetTaskRequest\x1a\x0e.atoll.v1.Task\x129\n" +
 	"\n" +
-	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xab\x06\n" +
+	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xfd\b\n" +
 	"\rRemoteService\x129\n" +
 	"\tAddRemote\x12\x1a.atoll.v1.AddRemoteRequest\x1a\x10.atoll.v1.Remote\x12J\n" +
 	"\vCheckRemote\x12\x1c.atoll.v1.CheckRemoteRequest\x1a\x1d.atoll.v1.CheckRemoteResponse\x12J\n" +
@@ -17061,7 +17641,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\rSetRemoteRate\x12\x1e.atoll.v1.SetRemoteRateRequest\x1a\x10.atoll.v1.Remote\x12M\n" +
 	"\fRemoveRemote\x12\x1d.atoll.v1.RemoveRemoteRequest\x1a\x1e.atoll.v1.RemoveRemoteResponse\x12D\n" +
 	"\fCopyToRemote\x12\x1d.atoll.v1.CopyToRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12L\n" +
-	"\x11SetRemoteSchedule\x12\".atoll.v1.SetRemoteScheduleRequest\x1a\x13.atoll.v1.CopyState\x12G\n" +
+	"\x11SetRemoteSchedule\x12\".atoll.v1.SetRemoteScheduleRequest\x1a\x13.atoll.v1.CopyState\x12P\n" +
+	"\rSetRemoteRule\x12\x1e.atoll.v1.SetRemoteRuleRequest\x1a\x1f.atoll.v1.SetRemoteRuleResponse\x12K\n" +
+	"\x10UpdateRemoteRule\x12!.atoll.v1.UpdateRemoteRuleRequest\x1a\x14.atoll.v1.RemoteRule\x12Y\n" +
+	"\x10RemoveRemoteRule\x12!.atoll.v1.RemoveRemoteRuleRequest\x1a\".atoll.v1.RemoveRemoteRuleResponse\x12V\n" +
+	"\x0fListRemoteRules\x12 .atoll.v1.ListRemoteRulesRequest\x1a!.atoll.v1.ListRemoteRulesResponse\x12G\n" +
 	"\n" +
 	"ListCopies\x12\x1b.atoll.v1.ListCopiesRequest\x1a\x1c.atoll.v1.ListCopiesResponse\x12D\n" +
 	"\fVerifyRemote\x12\x1d.atoll.v1.VerifyRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12N\n" +
@@ -17119,7 +17703,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 248)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 257)
 var file_atoll_proto_goTypes = []any{
 	(*Encryption)(nil),                // 0: atoll.v1.Encryption
 	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
@@ -17300,472 +17884,495 @@ var file_atoll_proto_goTypes = []any{
 	(*RemoveRemoteResponse)(nil),      // 176: atoll.v1.RemoveRemoteResponse
 	(*CopyToRemoteRequest)(nil),       // 177: atoll.v1.CopyToRemoteRequest
 	(*SetRemoteScheduleRequest)(nil),  // 178: atoll.v1.SetRemoteScheduleRequest
-	(*ListCopiesRequest)(nil),         // 179: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),        // 180: atoll.v1.ListCopiesResponse
-	(*VerifyRemoteRequest)(nil),       // 181: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),  // 182: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),        // 183: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),              // 184: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 185: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 186: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 187: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 188: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 189: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 190: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 191: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 192: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 193: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 194: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 195: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 196: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 197: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 198: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 199: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 200: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 201: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 202: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 203: atoll.v1.Client
-	(*Mirror)(nil),                    // 204: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),       // 205: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),        // 206: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),       // 207: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),       // 208: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),         // 209: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),      // 210: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),       // 211: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),       // 212: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),      // 213: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),       // 214: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),      // 215: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),        // 216: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),       // 217: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),              // 218: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),              // 219: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),     // 220: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),    // 221: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),       // 222: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),      // 223: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 224: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 225: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 226: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 227: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 228: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 229: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 230: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 231: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 232: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 233: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 234: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 235: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 236: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 237: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 238: atoll.v1.AddNodeResponse
-	nil,                               // 239: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 240: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 241: atoll.v1.Version.PropertiesEntry
-	nil,                               // 242: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 243: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 244: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 245: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 246: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 247: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 248: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 249: google.protobuf.Duration
+	(*RemoteRule)(nil),                // 179: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),          // 180: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),      // 181: atoll.v1.SetRemoteRuleRequest
+	(*SetRemoteRuleResponse)(nil),     // 182: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),   // 183: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),   // 184: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),  // 185: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),    // 186: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),   // 187: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),         // 188: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),        // 189: atoll.v1.ListCopiesResponse
+	(*VerifyRemoteRequest)(nil),       // 190: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 191: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 192: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 193: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 194: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 195: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 196: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 197: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 198: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 199: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 200: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 201: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 202: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 203: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 204: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 205: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 206: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 207: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 208: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 209: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 210: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 211: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 212: atoll.v1.Client
+	(*Mirror)(nil),                    // 213: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 214: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 215: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 216: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 217: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 218: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 219: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 220: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 221: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 222: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 223: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 224: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 225: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 226: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 227: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 228: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 229: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 230: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),       // 231: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),      // 232: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 233: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 234: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 235: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 236: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 237: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 238: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 239: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 240: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 241: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 242: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 243: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 244: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 245: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 246: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 247: atoll.v1.AddNodeResponse
+	nil,                               // 248: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 249: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 250: atoll.v1.Version.PropertiesEntry
+	nil,                               // 251: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 252: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 253: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 254: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 255: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 256: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 257: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 258: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	248, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	257, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	12,  // 7: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
 	165, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	249, // 10: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	248, // 11: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	248, // 12: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
-	19,  // 13: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	249, // 14: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	248, // 15: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
-	20,  // 16: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
-	25,  // 17: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	249, // 18: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
-	30,  // 19: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	249, // 20: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	248, // 21: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	37,  // 22: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	52,  // 23: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	48,  // 24: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	248, // 25: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	248, // 26: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	249, // 27: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	248, // 28: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	248, // 29: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	56,  // 30: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	248, // 31: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	248, // 32: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	248, // 33: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	248, // 34: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	248, // 35: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	65,  // 36: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	67,  // 37: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	66,  // 38: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	249, // 39: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	249, // 40: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	248, // 41: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	239, // 42: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	136, // 43: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	248, // 44: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	69,  // 45: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	164, // 46: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	248, // 47: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	69,  // 48: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	69,  // 49: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	240, // 50: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	136, // 51: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	68,  // 52: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	68,  // 53: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	248, // 54: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	248, // 55: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	241, // 56: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	242, // 57: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	94,  // 58: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	95,  // 59: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	94,  // 60: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	94,  // 61: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	94,  // 62: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	94,  // 63: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	243, // 64: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	112, // 65: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	116, // 66: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	115, // 67: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	244, // 68: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	248, // 69: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	245, // 70: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	126, // 71: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	246, // 72: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	137, // 73: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	137, // 74: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	137, // 75: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	137, // 76: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	137, // 77: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	137, // 78: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	136, // 79: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	248, // 80: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	248, // 81: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	248, // 82: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	248, // 83: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	141, // 84: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	248, // 85: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	248, // 86: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	148, // 87: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	249, // 88: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	248, // 89: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	248, // 90: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	248, // 91: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	167, // 92: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	158, // 93: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	248, // 94: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	248, // 95: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	248, // 96: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	249, // 97: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	164, // 98: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	248, // 99: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	248, // 100: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	9,   // 101: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	158, // 102: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	163, // 103: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 104: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 105: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	165, // 106: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	164, // 107: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	166, // 108: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	248, // 109: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	249, // 110: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	185, // 111: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	249, // 112: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	248, // 113: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	248, // 114: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	249, // 115: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	192, // 116: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	248, // 117: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	193, // 118: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	193, // 119: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	193, // 120: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	193, // 121: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	193, // 122: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	248, // 123: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	12,  // 124: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	200, // 125: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	203, // 126: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	248, // 127: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	249, // 128: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	248, // 129: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	12,  // 130: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	249, // 131: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	204, // 132: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	249, // 133: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	204, // 134: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	249, // 135: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	218, // 136: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	219, // 137: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	247, // 138: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	249, // 139: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	248, // 140: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	219, // 141: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 142: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	228, // 143: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	248, // 144: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	231, // 145: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	248, // 146: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	231, // 147: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	234, // 148: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	248, // 149: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	234, // 150: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	249, // 151: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 152: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 153: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 154: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 155: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 156: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 157: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 158: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 159: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 160: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 161: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 162: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 163: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 164: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 165: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 166: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 167: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 168: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 169: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 170: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 171: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 172: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 173: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 174: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 175: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 176: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 177: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 178: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 179: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 180: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 181: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 182: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 183: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 184: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 185: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 186: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 187: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 188: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 189: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 190: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 191: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 192: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 193: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 194: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 195: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 196: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 197: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 198: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 199: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 200: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 201: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 202: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 203: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 204: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 205: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 206: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 207: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 208: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 209: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 210: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 211: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 212: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 213: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 214: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 215: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 216: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 217: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 218: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 219: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 220: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 221: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 222: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 223: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 224: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 225: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 226: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 227: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 228: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 229: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	169, // 230: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	170, // 231: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	172, // 232: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	174, // 233: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	175, // 234: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	177, // 235: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	178, // 236: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	179, // 237: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	181, // 238: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	182, // 239: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	183, // 240: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	184, // 241: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	186, // 242: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	188, // 243: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	205, // 244: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	206, // 245: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	208, // 246: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	209, // 247: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	210, // 248: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	211, // 249: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	212, // 250: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	214, // 251: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	216, // 252: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	220, // 253: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	222, // 254: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	224, // 255: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	226, // 256: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	190, // 257: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	194, // 258: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	196, // 259: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	198, // 260: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	201, // 261: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	229, // 262: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	232, // 263: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 264: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 265: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 266: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 267: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	235, // 268: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	237, // 269: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 270: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 271: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 272: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 273: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 274: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 275: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 276: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 277: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 278: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 279: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 280: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 281: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 282: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 283: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 284: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 285: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 286: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 287: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 288: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 289: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 290: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 291: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 292: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 293: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 294: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 295: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 296: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 297: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 298: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 299: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 300: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 301: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 302: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 303: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 304: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 305: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 306: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 307: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 308: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 309: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 310: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 311: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 312: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 313: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 314: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 315: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 316: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 317: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 318: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 319: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 320: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 321: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 322: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 323: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 324: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 325: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 326: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 327: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 328: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 329: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 330: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 331: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 332: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 333: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 334: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 335: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 336: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 337: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 338: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 339: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 340: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 341: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 342: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 343: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 344: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 345: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 346: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 347: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 348: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	171, // 349: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	173, // 350: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 351: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	176, // 352: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 353: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 354: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	180, // 355: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 356: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 357: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 358: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	185, // 359: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	187, // 360: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	189, // 361: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	204, // 362: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	207, // 363: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	204, // 364: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	204, // 365: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	204, // 366: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	204, // 367: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	213, // 368: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	215, // 369: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	217, // 370: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	221, // 371: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	223, // 372: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	225, // 373: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	227, // 374: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	191, // 375: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	195, // 376: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	197, // 377: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	199, // 378: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	202, // 379: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	230, // 380: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	233, // 381: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 382: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 383: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 384: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 385: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	236, // 386: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	238, // 387: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	270, // [270:388] is the sub-list for method output_type
-	152, // [152:270] is the sub-list for method input_type
-	152, // [152:152] is the sub-list for extension type_name
-	152, // [152:152] is the sub-list for extension extendee
-	0,   // [0:152] is the sub-list for field type_name
+	180, // 10: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	258, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	257, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	257, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	19,  // 14: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
+	258, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	257, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	20,  // 17: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
+	25,  // 18: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	258, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	30,  // 20: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	258, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	257, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	37,  // 23: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	52,  // 24: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	48,  // 25: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	257, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	257, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	258, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	257, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	257, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	56,  // 31: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	257, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	257, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	257, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	257, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	257, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	65,  // 37: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	67,  // 38: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	66,  // 39: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	258, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	258, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	257, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	248, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	136, // 44: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	257, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	69,  // 46: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	164, // 47: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	257, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	69,  // 49: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	69,  // 50: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	249, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	136, // 52: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	68,  // 53: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	68,  // 54: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	257, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	257, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	250, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	251, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	94,  // 59: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	95,  // 60: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	94,  // 61: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	94,  // 62: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	94,  // 63: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	94,  // 64: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	252, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	112, // 66: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	116, // 67: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	115, // 68: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	253, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	257, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	254, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	126, // 72: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	255, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	137, // 74: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	137, // 75: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	137, // 76: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	137, // 77: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	137, // 78: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	137, // 79: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	136, // 80: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	257, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	257, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	257, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	257, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	141, // 85: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	257, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	257, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	148, // 88: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	258, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	257, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	257, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	257, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	167, // 93: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	158, // 94: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	257, // 95: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	257, // 96: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	257, // 97: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	258, // 98: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	164, // 99: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	257, // 100: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	257, // 101: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	9,   // 102: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	158, // 103: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	163, // 104: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 105: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 106: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	165, // 107: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	164, // 108: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	258, // 109: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	257, // 110: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	179, // 111: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	179, // 112: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	180, // 113: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	166, // 114: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	257, // 115: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	258, // 116: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	194, // 117: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	258, // 118: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	257, // 119: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	257, // 120: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	258, // 121: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	201, // 122: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	257, // 123: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	202, // 124: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	202, // 125: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	202, // 126: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	202, // 127: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	202, // 128: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	257, // 129: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 130: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	209, // 131: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	212, // 132: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	257, // 133: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	258, // 134: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	257, // 135: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	12,  // 136: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	258, // 137: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	213, // 138: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	258, // 139: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	213, // 140: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	258, // 141: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	227, // 142: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	228, // 143: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	256, // 144: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	258, // 145: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	257, // 146: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	228, // 147: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 148: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	237, // 149: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	257, // 150: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	240, // 151: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	257, // 152: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	240, // 153: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	243, // 154: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	257, // 155: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	243, // 156: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	258, // 157: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 158: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 159: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 160: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 161: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 162: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 163: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 164: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 165: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 166: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 167: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 168: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 169: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 170: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 171: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 172: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 173: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 174: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 175: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 176: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 177: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 178: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 179: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 180: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 181: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 182: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 183: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 184: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 185: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 186: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 187: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 188: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 189: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 190: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 191: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 192: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 193: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 194: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 195: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 196: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 197: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 198: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 199: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 200: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 201: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 202: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 203: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 204: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 205: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 206: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 207: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 208: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 209: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 210: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 211: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 212: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 213: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 214: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 215: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 216: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 217: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 218: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 219: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 220: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 221: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 222: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 223: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 224: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 225: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 226: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 227: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 228: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 229: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 230: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 231: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 232: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 233: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 234: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 235: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	169, // 236: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	170, // 237: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	172, // 238: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	174, // 239: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	175, // 240: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	177, // 241: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	178, // 242: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	181, // 243: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	183, // 244: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	184, // 245: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	186, // 246: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	188, // 247: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	190, // 248: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	191, // 249: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	192, // 250: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	193, // 251: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	195, // 252: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	197, // 253: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	214, // 254: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	215, // 255: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	217, // 256: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	218, // 257: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	219, // 258: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	220, // 259: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	221, // 260: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	223, // 261: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	225, // 262: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	229, // 263: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	231, // 264: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	233, // 265: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	235, // 266: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	199, // 267: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	203, // 268: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	205, // 269: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	207, // 270: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	210, // 271: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	238, // 272: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	241, // 273: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 274: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 275: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 276: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 277: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	244, // 278: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	246, // 279: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 280: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 281: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 282: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 283: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 284: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 285: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 286: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 287: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 288: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 289: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 290: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 291: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 292: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 293: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 294: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 295: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 296: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 297: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 298: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 299: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 300: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 301: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 302: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 303: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 304: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 305: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 306: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 307: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 308: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 309: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 310: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 311: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 312: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 313: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 314: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 315: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 316: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 317: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 318: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 319: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 320: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 321: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 322: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 323: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 324: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 325: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 326: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 327: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 328: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 329: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 330: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 331: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 332: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 333: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 334: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 335: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 336: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 337: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 338: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 339: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 340: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 341: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 342: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 343: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 344: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 345: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 346: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 347: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 348: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 349: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 350: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 351: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 352: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 353: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 354: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 355: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 356: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 357: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 358: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	171, // 359: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	173, // 360: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 361: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	176, // 362: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 363: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 364: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	182, // 365: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	179, // 366: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	185, // 367: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	187, // 368: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	189, // 369: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 370: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 371: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 372: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	194, // 373: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	196, // 374: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	198, // 375: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	213, // 376: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	216, // 377: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	213, // 378: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	213, // 379: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	213, // 380: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	213, // 381: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	222, // 382: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	224, // 383: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	226, // 384: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	230, // 385: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	232, // 386: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	234, // 387: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	236, // 388: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	200, // 389: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	204, // 390: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	206, // 391: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	208, // 392: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	211, // 393: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	239, // 394: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	242, // 395: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 396: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 397: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 398: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 399: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	245, // 400: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	247, // 401: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	280, // [280:402] is the sub-list for method output_type
+	158, // [158:280] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -17778,14 +18385,15 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[102].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[126].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[152].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[199].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[183].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[208].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   248,
+			NumMessages:   257,
 			NumExtensions: 0,
 			NumServices:   14,
 		},
