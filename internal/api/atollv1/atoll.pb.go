@@ -6545,9 +6545,11 @@ func (x *CreateVersionResponse) GetVersions() []*Version {
 }
 
 type HoldGroupRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Request       *CreateVersionRequest  `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Request *CreateVersionRequest  `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	// Only flush the indexes of the media, and hold nothing; id is empty then.
+	FlushOnly     bool `protobuf:"varint,220,opt,name=flush_only,json=flushOnly,proto3" json:"flush_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6594,6 +6596,13 @@ func (x *HoldGroupRequest) GetRequest() *CreateVersionRequest {
 		return x.Request
 	}
 	return nil
+}
+
+func (x *HoldGroupRequest) GetFlushOnly() bool {
+	if x != nil {
+		return x.FlushOnly
+	}
+	return false
 }
 
 type HoldGroupResponse struct {
@@ -14017,8 +14026,11 @@ type Mirror struct {
 	ReceivedBytes int64                  `protobuf:"varint,10,opt,name=received_bytes,json=receivedBytes,proto3" json:"received_bytes,omitempty"` // for that snapshot, by a follower
 	PendingBytes  int64                  `protobuf:"varint,11,opt,name=pending_bytes,json=pendingBytes,proto3" json:"pending_bytes,omitempty"`    // received of the next one
 	Diverged      bool                   `protobuf:"varint,12,opt,name=diverged,proto3" json:"diverged,omitempty"`                                // it has changes that the source lacks, and waits for ResyncMirror
-	Error         string                 `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`                                       // why the last attempt failed
+	Error         string                 `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`                                       // why the last attempt failed, or else the problem's text
 	Hint          string                 `protobuf:"bytes,14,opt,name=hint,proto3" json:"hint,omitempty"`
+	Problem       *Problem               `protobuf:"bytes,210,opt,name=problem,proto3" json:"problem,omitempty"`     // mirror-split-brain, mirror-no-source or mirror-diverged
+	Snapshots     []string               `protobuf:"bytes,211,rep,name=snapshots,proto3" json:"snapshots,omitempty"` // IDs of all snapshots here, oldest first
+	Revision      string                 `protobuf:"bytes,212,opt,name=revision,proto3" json:"revision,omitempty"`   // changes with the role and the newest snapshot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14147,6 +14159,27 @@ func (x *Mirror) GetError() string {
 func (x *Mirror) GetHint() string {
 	if x != nil {
 		return x.Hint
+	}
+	return ""
+}
+
+func (x *Mirror) GetProblem() *Problem {
+	if x != nil {
+		return x.Problem
+	}
+	return nil
+}
+
+func (x *Mirror) GetSnapshots() []string {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *Mirror) GetRevision() string {
+	if x != nil {
+		return x.Revision
 	}
 	return ""
 }
@@ -15180,6 +15213,110 @@ func (x *ExchangeMirrorResponse) GetFresh() bool {
 	return false
 }
 
+type ReportMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Revision      string                 `protobuf:"bytes,3,opt,name=revision,proto3" json:"revision,omitempty"` // of the answering cluster's side; the report is ignored if that has changed
+	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`   // its code; empty for none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportMirrorRequest) Reset() {
+	*x = ReportMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[232]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportMirrorRequest) ProtoMessage() {}
+
+func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[232]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
+func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{232}
+}
+
+func (x *ReportMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+type ReportMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportMirrorResponse) Reset() {
+	*x = ReportMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[233]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportMirrorResponse) ProtoMessage() {}
+
+func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[233]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
+func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{233}
+}
+
 type GetMirrorPagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -15194,7 +15331,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15206,7 +15343,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15219,7 +15356,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -15277,7 +15414,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15289,7 +15426,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15302,7 +15439,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -15347,7 +15484,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15359,7 +15496,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15372,7 +15509,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -15426,7 +15563,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15438,7 +15575,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15451,7 +15588,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -15472,7 +15609,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15484,7 +15621,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15497,7 +15634,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -15535,7 +15672,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15547,7 +15684,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15560,7 +15697,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -15618,7 +15755,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15630,7 +15767,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15643,7 +15780,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -15680,7 +15817,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15692,7 +15829,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15705,7 +15842,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *Key) GetKey() []byte {
@@ -15756,7 +15893,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15768,7 +15905,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15781,7 +15918,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -15831,7 +15968,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15843,7 +15980,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15856,7 +15993,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -15903,7 +16040,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15915,7 +16052,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15928,7 +16065,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -15991,7 +16128,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16003,7 +16140,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16016,7 +16153,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -16049,7 +16186,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16061,7 +16198,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16074,7 +16211,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -16092,7 +16229,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16104,7 +16241,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16117,7 +16254,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 type AddNodeResponse struct {
@@ -16130,7 +16267,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16142,7 +16279,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16155,7 +16292,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -16741,10 +16878,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"F\n" +
 	"\x15CreateVersionResponse\x12-\n" +
-	"\bversions\x18\x01 \x03(\v2\x11.atoll.v1.VersionR\bversions\"\\\n" +
+	"\bversions\x18\x01 \x03(\v2\x11.atoll.v1.VersionR\bversions\"|\n" +
 	"\x10HoldGroupRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x128\n" +
-	"\arequest\x18\x02 \x01(\v2\x1e.atoll.v1.CreateVersionRequestR\arequest\"\x13\n" +
+	"\arequest\x18\x02 \x01(\v2\x1e.atoll.v1.CreateVersionRequestR\arequest\x12\x1e\n" +
+	"\n" +
+	"flush_only\x18\xdc\x01 \x01(\bR\tflushOnly\"\x13\n" +
 	"\x11HoldGroupResponse\"8\n" +
 	"\x12SettleGroupRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -17338,7 +17477,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x120\n" +
 	"\x05since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
-	"\x05state\x18\b \x01(\tR\x05state\"\x9b\x03\n" +
+	"\x05state\x18\b \x01(\tR\x05state\"\x85\x04\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -17354,7 +17493,10 @@ const file_atoll_proto_rawDesc = "" +
 	"\rpending_bytes\x18\v \x01(\x03R\fpendingBytes\x12\x1a\n" +
 	"\bdiverged\x18\f \x01(\bR\bdiverged\x12\x14\n" +
 	"\x05error\x18\r \x01(\tR\x05error\x12\x12\n" +
-	"\x04hint\x18\x0e \x01(\tR\x04hint\"\xee\x01\n" +
+	"\x04hint\x18\x0e \x01(\tR\x04hint\x12,\n" +
+	"\aproblem\x18\xd2\x01 \x01(\v2\x11.atoll.v1.ProblemR\aproblem\x12\x1d\n" +
+	"\tsnapshots\x18\xd3\x01 \x03(\tR\tsnapshots\x12\x1b\n" +
+	"\brevision\x18\xd4\x01 \x01(\tR\brevision\"\xee\x01\n" +
 	"\x13CreateMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
@@ -17432,7 +17574,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12\x16\n" +
 	"\x06newest\x18\x03 \x01(\tR\x06newest\x12.\n" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"\x99\x01\n" +
+	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"o\n" +
+	"\x13ReportMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\tR\brevision\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\"\x16\n" +
+	"\x14ReportMirrorResponse\"\x99\x01\n" +
 	"\x15GetMirrorPagesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
@@ -17627,7 +17775,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05Mount\x12\x16.atoll.v1.MountRequest\x1a\x13.atoll.v1.MountInfo\x12>\n" +
 	"\aUnmount\x12\x18.atoll.v1.UnmountRequest\x1a\x19.atoll.v1.UnmountResponse\x12G\n" +
 	"\n" +
-	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xfd\x06\n" +
+	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xcc\a\n" +
 	"\rMirrorService\x12?\n" +
 	"\fCreateMirror\x12\x1d.atoll.v1.CreateMirrorRequest\x1a\x10.atoll.v1.Mirror\x12J\n" +
 	"\vListMirrors\x12\x1c.atoll.v1.ListMirrorsRequest\x1a\x1d.atoll.v1.ListMirrorsResponse\x12?\n" +
@@ -17639,7 +17787,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\fResyncMirror\x12\x1d.atoll.v1.ResyncMirrorRequest\x1a\x1e.atoll.v1.ResyncMirrorResponse\x12M\n" +
 	"\fRemoveMirror\x12\x1d.atoll.v1.RemoveMirrorRequest\x1a\x1e.atoll.v1.RemoveMirrorResponse\x12J\n" +
 	"\vShareMirror\x12\x1c.atoll.v1.ShareMirrorRequest\x1a\x1d.atoll.v1.ShareMirrorResponse\x12S\n" +
-	"\x0eExchangeMirror\x12\x1f.atoll.v1.ExchangeMirrorRequest\x1a .atoll.v1.ExchangeMirrorResponse\x12U\n" +
+	"\x0eExchangeMirror\x12\x1f.atoll.v1.ExchangeMirrorRequest\x1a .atoll.v1.ExchangeMirrorResponse\x12M\n" +
+	"\fReportMirror\x12\x1d.atoll.v1.ReportMirrorRequest\x1a\x1e.atoll.v1.ReportMirrorResponse\x12U\n" +
 	"\x0eGetMirrorPages\x12\x1f.atoll.v1.GetMirrorPagesRequest\x1a .atoll.v1.GetMirrorPagesResponse0\x01\x12G\n" +
 	"\n" +
 	"StepMirror\x12\x1b.atoll.v1.StepMirrorRequest\x1a\x1c.atoll.v1.StepMirrorResponse2\xa7\x04\n" +
@@ -17674,7 +17823,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 256)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 258)
 var file_atoll_proto_goTypes = []any{
 	(*Encryption)(nil),                // 0: atoll.v1.Encryption
 	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
@@ -17908,38 +18057,40 @@ var file_atoll_proto_goTypes = []any{
 	(*MirrorLayout)(nil),              // 229: atoll.v1.MirrorLayout
 	(*ExchangeMirrorRequest)(nil),     // 230: atoll.v1.ExchangeMirrorRequest
 	(*ExchangeMirrorResponse)(nil),    // 231: atoll.v1.ExchangeMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 232: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 233: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 234: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 235: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 236: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 237: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 238: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 239: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 240: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 241: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 242: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 243: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 244: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 245: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 246: atoll.v1.AddNodeResponse
-	nil,                               // 247: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 248: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 249: atoll.v1.Version.PropertiesEntry
-	nil,                               // 250: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 251: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 252: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 253: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 254: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 255: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 256: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 257: google.protobuf.Duration
+	(*ReportMirrorRequest)(nil),       // 232: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),      // 233: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 234: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 235: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 236: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 237: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 238: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 239: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 240: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 241: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 242: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 243: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 244: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 245: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 246: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 247: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 248: atoll.v1.AddNodeResponse
+	nil,                               // 249: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 250: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 251: atoll.v1.Version.PropertiesEntry
+	nil,                               // 252: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 253: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 254: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 255: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 256: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 257: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 258: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 259: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	256, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	258, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
@@ -17947,69 +18098,69 @@ var file_atoll_proto_depIdxs = []int32{
 	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
 	165, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
 	181, // 10: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	257, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	256, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	256, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	259, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	258, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	258, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	19,  // 14: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	257, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	256, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	259, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	258, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	20,  // 17: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	25,  // 18: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	257, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	259, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	30,  // 20: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	257, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	256, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	259, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	258, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	37,  // 23: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	52,  // 24: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	48,  // 25: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	256, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	256, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	257, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	256, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	256, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	258, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	258, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	259, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	258, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	258, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	56,  // 31: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	256, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	256, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	256, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	256, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	256, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	258, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	258, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	258, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	258, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	258, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	65,  // 37: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	67,  // 38: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	66,  // 39: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	257, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	257, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	256, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	247, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	259, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	259, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	258, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	249, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
 	136, // 44: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	256, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	258, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	69,  // 46: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
 	164, // 47: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	256, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	258, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	69,  // 49: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	69,  // 50: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	248, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	250, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
 	136, // 52: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
 	68,  // 53: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	68,  // 54: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	256, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	256, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	249, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	250, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	258, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	258, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	251, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	252, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	94,  // 59: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	95,  // 60: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	94,  // 61: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
 	94,  // 62: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 63: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 64: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	251, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	253, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	112, // 66: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
 	116, // 67: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
 	115, // 68: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	252, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	256, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	253, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	254, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	258, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	255, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
 	126, // 72: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	254, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	256, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
 	137, // 74: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
 	137, // 75: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
 	137, // 76: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
@@ -18017,331 +18168,334 @@ var file_atoll_proto_depIdxs = []int32{
 	137, // 78: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
 	137, // 79: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
 	136, // 80: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	256, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	256, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	256, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	256, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	258, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	258, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	258, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	258, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
 	141, // 85: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	256, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	256, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	258, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	258, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
 	148, // 88: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	257, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	256, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	256, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	256, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	259, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	258, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	258, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	258, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
 	167, // 93: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
 	158, // 94: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	256, // 95: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	256, // 96: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	256, // 97: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	257, // 98: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	258, // 95: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	258, // 96: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	258, // 97: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	259, // 98: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
 	164, // 99: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	256, // 100: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	256, // 101: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	258, // 100: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	258, // 101: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
 	9,   // 102: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
 	158, // 103: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
 	169, // 104: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	256, // 105: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	258, // 105: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
 	163, // 106: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
 	163, // 107: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
 	163, // 108: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
 	165, // 109: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
 	164, // 110: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	257, // 111: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	256, // 112: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	259, // 111: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	258, // 112: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
 	180, // 113: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
 	180, // 114: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
 	181, // 115: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	166, // 116: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	256, // 117: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	257, // 118: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	258, // 117: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	259, // 118: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
 	195, // 119: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	257, // 120: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	256, // 121: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	256, // 122: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	257, // 123: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	259, // 120: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	258, // 121: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	258, // 122: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	259, // 123: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
 	202, // 124: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	256, // 125: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	258, // 125: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
 	203, // 126: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
 	203, // 127: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
 	203, // 128: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
 	203, // 129: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
 	203, // 130: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	256, // 131: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	258, // 131: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
 	12,  // 132: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
 	210, // 133: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
 	213, // 134: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	256, // 135: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	257, // 136: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	256, // 137: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	257, // 138: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	214, // 139: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	257, // 140: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	214, // 141: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	257, // 142: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	228, // 143: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	229, // 144: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	255, // 145: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	257, // 146: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	256, // 147: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	229, // 148: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 149: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	236, // 150: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	256, // 151: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	239, // 152: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	256, // 153: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	239, // 154: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	242, // 155: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	256, // 156: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	242, // 157: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	257, // 158: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 159: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 160: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 161: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 162: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 163: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 164: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 165: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 166: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 167: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 168: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 169: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 170: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 171: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 172: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 173: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 174: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 175: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 176: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 177: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 178: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 179: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 180: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 181: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 182: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 183: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 184: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 185: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 186: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 187: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 188: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 189: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 190: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 191: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 192: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 193: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 194: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 195: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 196: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 197: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 198: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 199: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 200: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 201: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 202: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 203: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 204: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 205: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 206: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 207: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 208: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 209: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 210: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 211: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 212: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 213: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 214: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 215: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 216: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 217: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 218: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 219: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 220: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 221: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 222: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 223: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 224: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 225: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 226: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 227: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 228: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 229: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 230: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 231: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 232: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 233: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 234: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 235: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 236: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	170, // 237: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	171, // 238: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	173, // 239: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	175, // 240: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	176, // 241: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	178, // 242: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	179, // 243: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	182, // 244: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	184, // 245: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	185, // 246: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	187, // 247: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	189, // 248: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	191, // 249: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	192, // 250: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	193, // 251: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	194, // 252: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	196, // 253: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	198, // 254: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	215, // 255: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	216, // 256: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	218, // 257: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	219, // 258: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	220, // 259: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	221, // 260: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	222, // 261: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	224, // 262: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	226, // 263: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	230, // 264: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	232, // 265: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	234, // 266: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	200, // 267: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	204, // 268: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	206, // 269: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	208, // 270: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	211, // 271: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	237, // 272: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	240, // 273: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 274: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 275: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 276: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 277: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	243, // 278: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	245, // 279: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 280: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 281: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 282: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 283: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 284: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 285: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 286: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 287: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 288: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 289: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 290: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 291: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 292: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 293: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 294: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 295: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 296: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 297: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 298: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 299: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 300: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 301: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 302: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 303: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 304: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 305: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 306: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 307: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 308: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 309: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 310: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 311: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 312: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 313: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 314: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 315: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 316: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 317: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 318: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 319: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 320: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 321: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 322: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 323: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 324: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 325: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 326: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 327: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 328: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 329: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 330: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 331: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 332: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 333: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 334: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 335: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 336: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 337: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 338: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 339: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 340: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 341: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 342: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 343: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 344: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 345: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 346: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 347: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 348: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 349: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 350: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 351: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 352: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 353: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 354: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 355: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 356: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 357: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 358: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	172, // 359: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	174, // 360: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 361: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	177, // 362: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 363: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 364: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	183, // 365: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	180, // 366: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	186, // 367: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	188, // 368: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	190, // 369: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 370: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 371: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 372: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	195, // 373: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	197, // 374: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	199, // 375: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	214, // 376: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	217, // 377: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	214, // 378: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	214, // 379: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	214, // 380: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	214, // 381: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	223, // 382: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	225, // 383: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	227, // 384: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	231, // 385: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	233, // 386: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	235, // 387: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	201, // 388: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	205, // 389: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	207, // 390: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	209, // 391: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	212, // 392: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	238, // 393: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	241, // 394: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 395: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 396: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 397: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 398: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	244, // 399: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	246, // 400: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	280, // [280:401] is the sub-list for method output_type
-	159, // [159:280] is the sub-list for method input_type
-	159, // [159:159] is the sub-list for extension type_name
-	159, // [159:159] is the sub-list for extension extendee
-	0,   // [0:159] is the sub-list for field type_name
+	258, // 135: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	259, // 136: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	258, // 137: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	12,  // 138: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	259, // 139: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	214, // 140: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	259, // 141: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	214, // 142: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	259, // 143: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	228, // 144: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	229, // 145: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	257, // 146: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	259, // 147: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	258, // 148: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	229, // 149: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 150: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	238, // 151: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	258, // 152: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	241, // 153: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	258, // 154: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	241, // 155: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	244, // 156: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	258, // 157: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	244, // 158: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	259, // 159: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 160: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 161: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 162: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 163: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 164: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 165: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 166: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 167: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 168: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 169: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 170: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 171: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 172: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 173: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 174: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 175: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 176: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 177: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 178: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 179: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 180: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 181: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 182: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 183: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 184: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 185: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 186: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 187: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 188: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 189: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 190: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 191: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 192: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 193: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 194: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 195: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 196: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 197: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 198: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 199: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 200: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 201: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 202: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 203: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 204: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 205: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 206: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 207: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 208: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 209: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 210: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 211: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 212: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 213: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 214: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 215: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 216: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 217: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 218: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 219: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 220: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 221: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 222: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 223: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 224: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 225: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 226: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 227: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 228: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 229: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 230: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 231: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 232: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 233: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 234: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 235: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 236: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 237: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	170, // 238: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	171, // 239: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	173, // 240: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	175, // 241: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	176, // 242: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	178, // 243: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	179, // 244: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	182, // 245: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	184, // 246: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	185, // 247: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	187, // 248: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	189, // 249: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	191, // 250: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	192, // 251: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	193, // 252: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	194, // 253: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	196, // 254: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	198, // 255: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	215, // 256: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	216, // 257: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	218, // 258: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	219, // 259: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	220, // 260: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	221, // 261: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	222, // 262: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	224, // 263: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	226, // 264: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	230, // 265: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	232, // 266: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	234, // 267: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	236, // 268: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	200, // 269: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	204, // 270: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	206, // 271: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	208, // 272: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	211, // 273: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	239, // 274: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	242, // 275: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 276: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 277: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 278: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 279: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	245, // 280: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	247, // 281: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 282: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 283: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 284: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 285: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 286: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 287: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 288: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 289: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 290: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 291: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 292: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 293: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 294: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 295: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 296: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 297: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 298: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 299: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 300: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 301: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 302: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 303: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 304: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 305: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 306: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 307: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 308: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 309: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 310: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 311: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 312: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 313: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 314: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 315: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 316: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 317: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 318: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 319: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 320: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 321: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 322: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 323: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 324: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 325: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 326: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 327: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 328: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 329: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 330: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 331: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 332: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 333: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 334: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 335: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 336: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 337: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 338: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 339: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 340: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 341: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 342: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 343: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 344: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 345: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 346: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 347: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 348: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 349: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 350: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 351: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 352: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 353: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 354: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 355: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 356: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 357: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 358: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 359: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 360: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	172, // 361: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	174, // 362: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 363: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	177, // 364: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 365: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 366: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	183, // 367: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	180, // 368: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	186, // 369: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	188, // 370: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	190, // 371: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 372: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 373: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 374: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	195, // 375: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	197, // 376: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	199, // 377: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	214, // 378: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	217, // 379: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	214, // 380: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	214, // 381: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	214, // 382: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	214, // 383: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	223, // 384: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	225, // 385: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	227, // 386: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	231, // 387: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	233, // 388: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	235, // 389: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	237, // 390: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	201, // 391: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	205, // 392: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	207, // 393: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	209, // 394: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	212, // 395: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	240, // 396: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	243, // 397: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 398: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 399: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 400: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 401: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	246, // 402: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	248, // 403: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	282, // [282:404] is the sub-list for method output_type
+	160, // [160:282] is the sub-list for method input_type
+	160, // [160:160] is the sub-list for extension type_name
+	160, // [160:160] is the sub-list for extension extendee
+	0,   // [0:160] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -18362,7 +18516,7 @@ func file_atoll_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   256,
+			NumMessages:   258,
 			NumExtensions: 0,
 			NumServices:   14,
 		},
