@@ -108,7 +108,7 @@ func (c *copier) run(ctx context.Context) error {
 		return nil
 	}
 	rec := &record{
-		Medium: c.options.Medium, Version: c.options.Version, Time: c.options.Time.UTC(),
+		Medium: c.options.Medium, Version: c.options.Version, Time: c.options.Time.UTC(), Metadata: c.options.Metadata,
 		Size: c.src.Size(), Sessions: append(slices.Clone(c.sessions), c.id.session),
 	}
 	if c.base.record != nil {
@@ -181,8 +181,11 @@ func (c *copier) commit(ctx context.Context, begun *record, own run, runs []run)
 		return err
 	}
 	rec := *begun
-	rec.Metadata, rec.Sent, rec.Finished, rec.Runs, rec.Sessions = c.options.Metadata, c.result.Sent, time.Now().UTC(), runs, nil
+	rec.Sent, rec.Finished, rec.Runs, rec.Sessions = c.result.Sent, time.Now().UTC(), runs, nil
 	if err := c.putRecord(ctx, c.id.name(stageCopy), &rec); err != nil {
+		if errors.Is(err, atoll.ErrNoSpace) { // The store has refused the reference, so there is nothing to cover.
+			c.discard(ctx, c.id.name(stageCommit))
+		}
 		return err
 	}
 	if err := c.held(ctx, stageCommit); err != nil {

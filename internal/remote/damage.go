@@ -3,6 +3,7 @@ package remote
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -74,3 +75,19 @@ func (found markers) anyRun(m mediumDir, runs []run) bool {
 func (r *Remote) mark(ctx context.Context, marker string) error {
 	return r.put(ctx, kindMarker, marker, nil)
 }
+
+// noteDamage notes the damage that a restore has met, if the store can be written. It returns
+// ErrNotExist if the objects are missing because the copy was removed.
+func (r *Remote) noteDamage(ctx context.Context, id copyID, found ...string) error {
+	if there, err := r.exists(ctx, id.name(stageCopy)); err == nil && !there {
+		return fmt.Errorf("it was removed meanwhile: %w", atoll.ErrNotExist)
+	}
+	if forEach(ctx, 1, append(found, id.damage()), r.mark) == nil {
+		_ = r.noteCopies(ctx, id.medium) // The restore's own result matters more.
+	}
+	return nil
+}
+
+// FoundDamage reports whether an error is about a lost or damaged pack or index in the store, as
+// opposed to an error of a Source or Sink.
+func FoundDamage(err error) bool { return damageOf(err) != nil }

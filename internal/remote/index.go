@@ -17,6 +17,23 @@ type run struct {
 
 // readRun returns the extents of a run, with one block in memory at a time.
 func (r *Remote) readRun(ctx context.Context, m mediumDir, of run) cursor {
+	return decodeRun(m, of, func(block uint32) ([]byte, error) { return r.readBlock(ctx, m, of, block) })
+}
+
+func (r *Remote) readBlock(ctx context.Context, m mediumDir, of run, block uint32) ([]byte, error) {
+	if body := r.blocks.get(of.runID, block); body != nil {
+		return body, nil
+	}
+	body, err := r.get(ctx, kindIndex, m.blockName(of.runID, block), 8*int(min(of.Extents, blockExtents)))
+	if err != nil {
+		return nil, asDamage(err, m.runDamage(of.runID))
+	}
+	r.blocks.add(of.runID, block, body)
+	return body, nil
+}
+
+// decodeRun returns the extents in the blocks that load returns.
+func decodeRun(m mediumDir, of run, load func(block uint32) ([]byte, error)) cursor {
 	var block extentDecoder
 	var loaded uint32
 	var end uint64
@@ -27,13 +44,9 @@ func (r *Remote) readRun(ctx context.Context, m mediumDir, of run) cursor {
 				return extent{}, nil
 			}
 			name = m.blockName(of.runID, loaded)
-			body := r.blocks.get(of.runID, loaded)
-			if body == nil {
-				var err error
-				if body, err = r.get(ctx, kindIndex, name, 8*int(min(of.Extents, blockExtents))); err != nil {
-					return extent{}, asDamage(err, m.runDamage(of.runID))
-				}
-				r.blocks.add(of.runID, loaded, body)
+			body, err := load(loaded)
+			if err != nil {
+				return extent{}, err
 			}
 			block = extentDecoder{data: body}
 			loaded++

@@ -24,6 +24,9 @@ func (r *Remote) List(ctx context.Context, medium string) ([]Copy, error) {
 	return copies, nil
 }
 
+// IDPrefix returns the part before the first "-" in the IDs of a medium's copies.
+func (r *Remote) IDPrefix(medium string) string { return string(r.sealer.mediumDir(medium)) }
+
 // Stat returns one copy.
 func (r *Remote) Stat(ctx context.Context, id string) (Copy, error) {
 	c, err := r.loadCopy(ctx, id)

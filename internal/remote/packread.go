@@ -91,6 +91,11 @@ func (r *Remote) generations(ctx context.Context, m mediumDir, id packID) ([]gen
 // read passes the wanted pages of a pack to fn, a frame at a time, from any generation that has
 // them. It follows a prune that replaces the pack meanwhile. Errors of fn are returned as they are.
 func (pr *packReader) read(ctx context.Context, id packID, want slotSet, fn func([]piece) error) error {
+	return pr.readSlots(ctx, id, &want, fn)
+}
+
+// readSlots is read, and leaves in want the slots that it could not read.
+func (pr *packReader) readSlots(ctx context.Context, id packID, want *slotSet, fn func([]piece) error) error {
 	var failed error
 	deliver := func(pieces []piece) error {
 		failed = fn(pieces)
@@ -101,7 +106,7 @@ func (pr *packReader) read(ctx context.Context, id packID, want slotSet, fn func
 	for name := pr.medium.packName(id); name != ""; {
 		p, err := pr.remote.openPack(ctx, pr.medium, id, name)
 		if err == nil {
-			err = pr.readFrom(ctx, p, &want, deliver)
+			err = pr.readFrom(ctx, p, want, deliver)
 		}
 		if err == nil && want.count() > 0 {
 			err = fmt.Errorf("read %s: %d pages are missing: %w", name, want.count(), atoll.ErrCorrupt)
@@ -137,7 +142,9 @@ func (pr *packReader) nextGeneration(ctx context.Context, id packID, tries map[s
 }
 
 // readFrom passes on the wanted pages that one generation has, and removes them from want.
+// It reports a damaged frame only after it has passed on the others.
 func (pr *packReader) readFrom(ctx context.Context, p *openPack, want *slotSet, fn func([]piece) error) error {
+	var damage error
 	byFrame := p.locate(want)
 	for first := 0; first < len(byFrame); first++ {
 		if len(byFrame[first]) == 0 {
@@ -157,19 +164,24 @@ func (pr *packReader) readFrom(ctx context.Context, p *openPack, want *slotSet, 
 		if err != nil {
 			return err
 		}
-		if n < length {
-			return fmt.Errorf("read %s: it is cut short: %w", p.name, atoll.ErrCorrupt)
-		}
 		pr.progress.add(Progress{Transferred: int64(n)})
 		for i := first; i <= last; i++ {
-			stored := pr.span[p.frames[i].offset-base:][:p.frames[i].length]
-			if err := pr.deliver(p, i, stored, byFrame[i], want, fn); err != nil {
+			if len(byFrame[i]) == 0 {
+				continue
+			}
+			from := p.frames[i].offset - base
+			if from+p.frames[i].length > n {
+				return fmt.Errorf("read %s: it is cut short: %w", p.name, atoll.ErrCorrupt)
+			}
+			if data, err := pr.decode(p, i, pr.span[from:][:p.frames[i].length]); err != nil {
+				damage = fmt.Errorf("read %s: frame %d: %v: %w", p.name, i, err, atoll.ErrCorrupt)
+			} else if err := fn(takePieces(data, byFrame[i], want)); err != nil {
 				return err
 			}
 		}
 		first = last
 	}
-	return nil
+	return damage
 }
 
 // wantedPages are consecutive pages within a frame.
@@ -193,14 +205,8 @@ func (p *openPack) locate(want *slotSet) [][]wantedPages {
 	return byFrame
 }
 
-func (pr *packReader) deliver(p *openPack, number int, stored []byte, wanted []wantedPages, want *slotSet, fn func([]piece) error) error {
-	if len(wanted) == 0 {
-		return nil
-	}
-	data, err := pr.decode(p, number, stored)
-	if err != nil {
-		return fmt.Errorf("read %s: frame %d: %v: %w", p.name, number, err, atoll.ErrCorrupt)
-	}
+// takePieces returns the wanted pages of a frame, and removes them from want.
+func takePieces(data []byte, wanted []wantedPages, want *slotSet) []piece {
 	pieces := make([]piece, len(wanted))
 	for i, w := range wanted {
 		pieces[i] = piece{w.page, w.slot, data[w.position*PageSize:][:w.bytes()]}
@@ -208,7 +214,7 @@ func (pr *packReader) deliver(p *openPack, number int, stored []byte, wanted []w
 			want[slot/64] &^= 1 << (slot % 64)
 		}
 	}
-	return fn(pieces)
+	return pieces
 }
 
 // decode returns the pages of a frame, and overwrites stored.

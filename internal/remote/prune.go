@@ -61,7 +61,7 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 		p.medium, p.records = m, map[string]*record{}
 		err := p.pruneMedium(ctx)
 		if p.notedPack.Swap(false) {
-			err = cmp.Or(p.noteCopies(ctx, m), err)
+			err = cmp.Or(unlessFull(p.noteCopies(ctx, m)), err)
 		}
 		if errors.Is(err, atoll.ErrCorrupt) || errors.Is(err, atoll.ErrBusy) || errors.Is(err, objstore.ErrArchived) {
 			p.passOver(err)
@@ -85,6 +85,14 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 		}
 	}
 	return nil
+}
+
+// unlessFull drops ErrNoSpace, which must not end a prune.
+func unlessFull(err error) error {
+	if errors.Is(err, atoll.ErrNoSpace) {
+		return nil
+	}
+	return err
 }
 
 // listMedia returns the media that have any object, with a request for each.
@@ -264,6 +272,7 @@ func (p *pruner) count(more PruneResult) {
 	defer p.mu.Unlock()
 	p.result.Deleted += more.Deleted
 	p.result.Rewritten += more.Rewritten
+	p.result.Deferred += more.Deferred
 	p.result.Freed += more.Freed
 	p.result.Kept += more.Kept
 }

@@ -72,6 +72,9 @@ func Open(ctx context.Context, store objstore.Store, o Options) (*Remote, error)
 	if o.Create && (err == nil || errors.Is(err, atoll.ErrNotExist)) {
 		err = r.create(ctx)
 	}
+	if errors.Is(err, atoll.ErrNoSpace) && r.identify(ctx) == nil {
+		err = nil // A full store has to be opened before anything can be deleted from it.
+	}
 	if err != nil {
 		return nil, fmt.Errorf("open the store: %w", err)
 	}

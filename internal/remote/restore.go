@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -21,11 +22,7 @@ func (r *Remote) Restore(ctx context.Context, id string, dst Sink, o RestoreOpti
 	job := &restorer{Remote: r, from: c, dst: dst, progress: &meter{report: o.Progress}, reached: o.Reached}
 	err = job.run(ctx, r.parsePosition(o.Resume))
 	if d := damageOf(err); d != nil {
-		if there, lookErr := r.exists(ctx, c.id.name(stageCopy)); lookErr == nil && !there {
-			err = fmt.Errorf("it was removed meanwhile: %w", atoll.ErrNotExist)
-		} else if forEach(ctx, 1, []string{d.marker, c.id.damage()}, r.mark) == nil { // The store may be read-only.
-			_ = r.noteCopies(ctx, c.id.medium) // The restore's own error matters more.
-		}
+		err = cmp.Or(r.noteDamage(ctx, c.id, d.marker), err)
 	}
 	if err != nil {
 		return RestoreResult{}, fmt.Errorf("restore copy %s: %w", id, err)
@@ -54,15 +51,24 @@ type restorer struct {
 	progress *meter
 	reached  func(context.Context, string) error
 	result   RestoreResult
+	salvager *salvager // salvager is nil if damage ends the restore.
 
 	mu       sync.Mutex
 	position int // All packs before position are written.
 }
 
+// index returns the extents to restore.
+func (r *restorer) index(ctx context.Context) cursor {
+	if r.salvager != nil {
+		return r.salvager.index(ctx).filter(func(e *extent) bool { return !e.unsent() })
+	}
+	return r.readData(ctx, r.from.id.medium, r.from.record.Runs)
+}
+
 // run restores the packs from a position on.
 func (r *restorer) run(ctx context.Context, resume int) error {
 	// A first pass finds the total, and a damaged index before anything is written.
-	err := r.readData(ctx, r.from.id.medium, r.from.record.Runs).each(func(e extent) error {
+	err := r.index(ctx).each(func(e extent) error {
 		r.result.Bytes += e.bytes()
 		return nil
 	})
@@ -71,7 +77,7 @@ func (r *restorer) run(ctx context.Context, resume int) error {
 	}
 	r.progress.add(Progress{Total: r.result.Bytes})
 	needed := usage{}
-	err = r.readData(ctx, r.from.id.medium, r.from.record.Runs).each(func(e extent) error {
+	err = r.index(ctx).each(func(e extent) error {
 		if len(needed) == r.batchPacks && needed[e.pack.packID] == nil {
 			if err := r.restorePacks(ctx, r.skip(needed.sorted(), resume)); err != nil {
 				return err
@@ -102,9 +108,13 @@ func (r *restorer) restorePacks(ctx context.Context, packs []*packUse) error {
 	first, written := r.position, make([]bool, len(packs))
 	return inParallel(ctx, r.workers, len(packs), func(ctx context.Context, reader *packReader, i int) error {
 		reader.remote, reader.medium, reader.progress = r.Remote, r.from.id.medium, r.progress
-		err := reader.read(ctx, packs[i].pack.packID, packs[i].slots, func(pieces []piece) error {
+		unread := packs[i].slots
+		err := reader.readSlots(ctx, packs[i].pack.packID, &unread, func(pieces []piece) error {
 			return forEach(ctx, pieceRequests, pieces, r.write)
 		})
+		if r.salvager != nil && damageOf(err) != nil {
+			err = r.salvager.skipPages(packs[i].pack.packID, unread)
+		}
 		if err != nil {
 			return err
 		}

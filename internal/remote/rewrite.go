@@ -35,13 +35,16 @@ func (w *rewriter) tidy(ctx context.Context, use *packUse, listed []generation) 
 		return nil
 	case errors.Is(err, objstore.ErrArchived): // The pack stays until none of it is used.
 		return nil
+	case errors.Is(err, atoll.ErrNoSpace): // The deletions that follow may make space for the next prune.
+		w.count(PruneResult{Deferred: 1})
+		return nil
 	case errors.Is(err, atoll.ErrCorrupt):
 		// It is the copies' damage only if no other generation will do.
 		err = w.reader.read(ctx, id, use.slots, func([]piece) error { return nil })
 		if d := damageOf(err); d != nil {
 			w.passOver(d)
 			w.notedPack.Store(true)
-			return w.mark(ctx, d.marker)
+			return unlessFull(w.mark(ctx, d.marker))
 		}
 		return err
 	case err != nil:

@@ -134,6 +134,8 @@ type VerifyOptions struct {
 	// ReadData reads and checks all data. Otherwise the records and indexes are read, and data
 	// objects are only looked for.
 	ReadData bool
+	// Sample selects data that are read even without ReadData.
+	Sample Sample
 	// Progress, if set, is called now and then, never concurrently.
 	Progress func(Progress)
 }
@@ -163,6 +165,8 @@ type PruneOptions struct {
 type PruneResult struct {
 	// Deleted and Rewritten count objects.
 	Deleted, Rewritten int64
+	// Deferred counts the packs that were not rewritten because the store is full.
+	Deferred int64
 	// Freed is by how many bytes the store has shrunk, and Kept how many bytes of data and
 	// indexes remain.
 	Freed, Kept int64

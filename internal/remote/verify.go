@@ -159,7 +159,7 @@ func (v *verifier) checkPacks(ctx context.Context, b *packBatch, packs []*packUs
 		listed := b.packs[use.pack.packID]
 		var err error
 		// What looks wrong is read in any case: a prune may have replaced it, or someone put it back.
-		if v.options.ReadData || !b.hasWhole(use.pack) || v.noted[marker] {
+		if v.options.ReadData || v.options.Sample.has(use.pack.packID) || !b.hasWhole(use.pack) || v.noted[marker] {
 			err = reader.read(ctx, use.pack.packID, use.slots, func([]piece) error { return nil })
 		} else if newest := listed[len(listed)-1]; newest.Archived && !v.damageOnly {
 			_, err = v.exists(ctx, newest.Name) // A retrieved object keeps its storage class.
