@@ -44,6 +44,10 @@ type RemoteCopy struct {
 	Last GoodCopy `json:"last,omitzero"`
 	// Error is why the last attempt failed; empty if it did not.
 	Error string `json:"error,omitempty"`
+
+	Damage CopyDamage `json:"damage,omitzero"`
+	// KeepChanged says that Keep has changed, and that no job has been started to apply it.
+	KeepChanged bool `json:"keepChanged,omitempty"`
 }
 
 // GoodCopy is a version that a remote has in full.
@@ -97,6 +101,9 @@ func (c *Catalog) UpdateRemoteCopy(ctx context.Context, m Medium, remote string,
 		old := *r
 		r.Name, r.Kind, r.Owner, r.Trashed = m.Name, m.Kind, m.Owner, m.State == MediumTrashed
 		change(r)
+		if r.Keep != old.Keep {
+			r.KeepChanged = r.Keep != "" && old.Keep != ""
+		}
 		if r.Error != old.Error {
 			r.Error = cutText(r.Error)
 		}

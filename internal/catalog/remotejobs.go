@@ -34,13 +34,21 @@ type RemoteJob struct {
 	Medium    atoll.MediumID `json:"medium,omitempty"`
 	Name      string         `json:"name,omitempty"`      // Name is the medium's name.
 	Version   uint64         `json:"version,omitempty"`   // This is the version to copy or restore.
-	Scheduled bool           `json:"scheduled,omitempty"` // The copy is subject to retention.
+	Scheduled bool           `json:"scheduled,omitempty"` // The copy is subject to retention, or the prune applies it.
 	// CopyID names the copy in the store that is restored or verified, or that a copy has made.
 	CopyID string `json:"copy,omitempty"`
 	// Source restricts a verification to the copies of one medium, as the store names it.
 	Source   string `json:"source,omitempty"`
 	ReadData bool   `json:"readData,omitempty"` // ReadData makes a verification read every object.
 	Rate     int64  `json:"rate,omitempty"`     // Rate is in bytes a second; with 0, only the remote's limit applies.
+
+	// Scrub is set in a verification that the remote's schedule has started.
+	Scrub *ScrubSample `json:"scrub,omitempty"`
+	// AllowHoles lets a restore skip what is damaged, and Loss says what it has skipped.
+	AllowHoles bool         `json:"allowHoles,omitempty"`
+	Loss       *RestoreLoss `json:"loss,omitempty"`
+	// FoundFull says that an attempt at a copy has found the store full.
+	FoundFull bool `json:"foundFull,omitempty"`
 
 	// Process is the process assigned to the job. Any server may take a job whose process is zero or gone.
 	Process atoll.UUID `json:"process,omitzero"`

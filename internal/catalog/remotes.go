@@ -55,6 +55,8 @@ type Remote struct {
 	Rate     int64     `json:"rate,omitempty"` // Rate is in bytes a second for each server; 0 is no limit.
 	ReadOnly bool      `json:"readOnly,omitempty"`
 	Created  time.Time `json:"created"`
+
+	Scrub RemoteScrub `json:"scrub,omitzero"`
 }
 
 // IsStore reports whether the remote keeps copies as objects, rather than being a cluster.

@@ -32,7 +32,7 @@ commands are for administrators.`,
 		GroupID: groupVersions,
 	}
 	cmd.AddCommand(a.remoteKeygen(), a.remoteAdd(), a.remoteList(), a.remoteStatus(), a.remoteLimit(), a.remoteRemove(),
-		a.remoteCopy(), a.remoteSchedule(), a.remoteCopies(), a.remoteVerify(), a.remoteRestore(), a.remoteForget(), a.remotePrune())
+		a.remoteCopy(), a.remoteSchedule(), a.remoteCopies(), a.remoteVerify(), a.remoteScrub(), a.remoteRestore(), a.remoteForget(), a.remotePrune())
 	return cmd
 }
 
@@ -253,6 +253,9 @@ func (a *App) printCopyStates(media []*atollv1.CopyState) {
 	}
 	a.Table([]string{"NAME", "REMOTE", "STATE", ">VERSION", ">AGE", ">EVERY", "KEEP"}, rows)
 	for _, c := range media {
+		if c.DamagedCopies > 0 {
+			a.Wrapped("  - ", fmt.Sprintf("%s: %s at %s", c.Medium, plural(int(c.DamagedCopies), "damaged copy", "damaged copies"), c.Remote))
+		}
 		if c.Error != "" {
 			a.Wrapped("  - ", fmt.Sprintf("%s: %s", c.Medium, c.Error))
 		}
@@ -263,6 +266,8 @@ func copyCondition(c *atollv1.CopyState) string {
 	switch {
 	case c.Trashed:
 		return "trashed"
+	case c.Damaged:
+		return "DAMAGED"
 	case c.Overdue:
 		return "OVERDUE"
 	case c.Failed:
@@ -278,6 +283,9 @@ func copyLine(c *atollv1.CopyState) string {
 	text := c.Remote + ": none yet"
 	if c.Time != nil {
 		text = fmt.Sprintf("%s: version %d, %s old", c.Remote, c.Version, client.Ago(c.Time.AsTime()))
+	}
+	if c.Damaged {
+		return text + "; the newest copy is DAMAGED"
 	}
 	if c.Overdue {
 		return text + ", OVERDUE"

@@ -139,7 +139,7 @@ as SOURCE@VERSION, or by its ID.`,
 				if r.Omitted > 0 {
 					a.Hint("%d more copies are not listed; name a medium", r.Omitted)
 				}
-				return client.ShowList(&a.App, r, r.Copies, func() { a.printCopies(r.Copies) })
+				return client.ShowList(&a.App, r, r.Copies, func() { a.printStoreContents(q.Remote, r) })
 			})
 		},
 	}
@@ -249,6 +249,7 @@ continue when this command or a server ends.`,
 	f.BoolVar(&q.All, "all", false, "restore every medium in the store")
 	f.StringVar(&q.Cluster, "from", "", "take only this cluster's copies: the first part of their SOURCE")
 	f.StringVar(&q.NewName, "as", "", "restore under this name")
+	f.BoolVar(&q.AllowHoles, "allow-holes", false, "restore what is intact of a damaged copy; list the rest, and exit with 10")
 	f.StringVar(&at, "at", "", "ignore copies after this time, or of less than this age, such as 36h")
 	f.StringVar(&q.Redundancy, "redundancy", "", "replicas=N or ec=K+M; default: as the original")
 	taskFlags(cmd, &q.Rate)
@@ -325,6 +326,7 @@ func (a *App) previewForget(cmd *cobra.Command, q *atollv1.PruneRemoteRequest) (
 }
 
 func (a *App) remotePrune() *cobra.Command {
+	var unfinished bool
 	cmd := &cobra.Command{
 		Use:   "prune REMOTE",
 		Short: "Free the space in a store that no copy needs",
@@ -334,10 +336,11 @@ finished. It deletes no copy. Retention and "atoll remote forget" prune too.`,
 		ValidArgsFunction: a.completeRemote(false),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.runRemoteTasks(cmd, func(ctx context.Context, c *api.Client) (*atollv1.RemoteTasks, error) {
-				return c.Remotes.PruneRemote(ctx, &atollv1.PruneRemoteRequest{Remote: args[0]})
+				return c.Remotes.PruneRemote(ctx, &atollv1.PruneRemoteRequest{Remote: args[0], Unfinished: unfinished})
 			})
 		},
 	}
+	cmd.Flags().BoolVar(&unfinished, "unfinished", false, "delete unfinished copies now, not after a day; other clusters' start over")
 	taskFlags(cmd, nil)
 	return cmd
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -46,6 +47,9 @@ func (a *App) runRemoteTasks(cmd *cobra.Command, start func(context.Context, *ap
 		}
 		if started.Omitted > 0 {
 			failures = append(failures, omittedError(started))
+		}
+		if len(failures) == 0 && slices.ContainsFunc(started.Tasks, restoredWithHoles) {
+			failures = append(failures, client.ExitStatus(client.ExitHoles))
 		}
 		return errors.Join(append(failures, client.ShowList(&a.App, started, started.Tasks, func() {}))...)
 	})
@@ -122,6 +126,9 @@ func (a *App) printRemoteTask(t *atollv1.Task) {
 	}
 	if text != "" {
 		fmt.Fprintln(a.Out, client.Printable(text))
+	}
+	if restoredWithHoles(t) {
+		a.printLoss(w)
 	}
 	for _, note := range w.GetNotes() {
 		a.Wrapped("  ", note)

@@ -46,7 +46,7 @@ func copyProblems(st *catalog.State, now time.Time) (out []catalog.Problem) {
 				fmt.Sprintf("%q shows why", "atoll remote status "+remote))
 		}
 	}
-	return out
+	return append(out, storeDamageProblems(st)...)
 }
 
 // oldestOf returns the oldest of some copies, and a phrase that names their media.

@@ -17,6 +17,8 @@ type Chooser struct {
 	Origins map[string]string
 	// At, unless it is zero, leaves out later versions. Now is the present time.
 	At, Now time.Time
+	// AllowHoles lets One return a damaged copy whose description can be read.
+	AllowHoles bool
 }
 
 // One returns the copy that spec stands for, with the Location at which to restore it, and notes
@@ -55,6 +57,12 @@ func (ch Chooser) One(spec string) (_ Copy, notes []string, err error) {
 		notes = append(notes, fmt.Sprintf("%s is from another cluster: %s", c.Label(), h.describe()))
 	} else if byName && !h.holds(name) {
 		notes = append(notes, fmt.Sprintf("%s is from %s", c.Label(), h.describe()))
+	}
+	if c.Damaged && c.Unreadable == nil {
+		if ch.AllowHoles {
+			return c, notes, nil
+		}
+		return c, notes, withHolesHint(c.Restorable(), ch.remote)
 	}
 	return c, notes, ch.withListHint(c.Restorable())
 }

@@ -51,7 +51,13 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	if opts.Metadata, err = json.Marshal(meta); err != nil {
 		return err
 	}
-	result, err := store.Copy(qos.WithPacer(ctx, r.opts.Background), src, opts)
+	var result remote.CopyResult
+	if err = r.noteKnownDamage(ctx, store, j, opts.Medium); err == nil {
+		result, err = store.Copy(qos.WithPacer(ctx, r.opts.Background), src, opts)
+	}
+	if errors.Is(err, atoll.ErrNoSpace) {
+		return r.afterFull(ctx, store, j, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -73,6 +79,9 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	r.deleteSuperseded(ctx, rec, j)
 	if j.Scheduled && state.Scheduled {
 		r.applyRetention(ctx, store, rec, j, state.Keep)
+	}
+	if state.Damage.Copies > 0 || result.Repaired > 0 {
+		r.recordDamage(ctx, store, opts.Medium)
 	}
 	return nil
 }

@@ -16,5 +16,6 @@
 //   - Retention deletes only copies that a schedule made, and never the newest of them, or one
 //     that is being restored.
 //   - Times never decide between media. A name that may mean several is refused.
-//   - A restored medium refuses clients until it is whole.
+//   - A restored medium refuses clients until it is whole, or until its holes are recorded.
+//   - A copy that finds the store full frees what it has sent.
 package offsite

@@ -50,6 +50,7 @@ func (r *Runner) lead(ctx context.Context) {
 		}
 		pass, done := context.WithTimeout(ctx, time.Minute)
 		err := errors.Join(r.startScheduled(pass, st), r.forgetJobs(pass, st, time.Now()))
+		err = errors.Join(err, r.startRetention(pass, st), r.startScrubs(pass, st, time.Now()))
 		for i := 0; i < refreshBatch && len(stale) > 0; i++ {
 			err, stale = errors.Join(err, r.refresh(pass, stale[0])), stale[1:]
 		}

@@ -31,6 +31,7 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 	if err != nil {
 		return err
 	}
+	stored.Damaged = stored.Damaged && !j.AllowHoles
 	c := describe(stored)
 	if err := c.Restorable(); err != nil {
 		return err
@@ -67,19 +68,29 @@ func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Med
 	if err := r.deleteVersions(ctx, rec); err != nil {
 		return err
 	}
+	if j.AllowHoles {
+		return r.salvage(ctx, store, j, rec, c, pages)
+	}
 	resumed, err := restorePages(ctx, store, c.ID, pages, remote.RestoreOptions{Progress: j.progress, Resume: j.Position}, func(position string) error {
 		_, err := r.update(ctx, j.RemoteJob, func(rec *catalog.RemoteJob) { rec.Position = position })
 		return err
 	})
+	if remote.FoundDamage(err) {
+		r.recordDamage(ctx, store, c.Medium, c.ID)
+		return withHolesHint(err, j.Remote)
+	}
 	if err != nil {
 		return err
 	}
 	if resumed > 0 {
 		j.note("resumed after %s", atoll.FormatSize(resumed))
 	}
-	memo := fmt.Sprintf("%s of %s from remote %s", c.Label(), c.Time.UTC().Format(time.RFC3339), j.Remote)
-	_, err = pages.Commit(ctx, volume.BackupOptions{Name: c.Meta.VersionName, Memo: memo})
+	_, err = pages.Commit(ctx, volume.BackupOptions{Name: c.Meta.VersionName, Memo: restoreMemo(c, j.Remote)})
 	return err
+}
+
+func restoreMemo(c Copy, remote string) string {
+	return fmt.Sprintf("%s of %s from remote %s", c.Label(), c.Time.UTC().Format(time.RFC3339), remote)
 }
 
 // pageSink is the part of a mediaset.PageWriter that a restore writes to.

@@ -194,7 +194,8 @@ func (r *Runner) startable(st *catalog.State) []catalog.RemoteJob {
 }
 
 // dueJobs returns the jobs that a process may start, the oldest first: its own, and those without
-// a living process. Of the copies of one medium to one remote, only the oldest is due.
+// a living process. Of the copies of one medium to one remote, only the oldest is due. The same
+// holds for the copies that have found one store full, so that those that fit get their turn.
 func dueJobs(st *catalog.State, me atoll.UUID, now time.Time) []catalog.RemoteJob {
 	var jobs []catalog.RemoteJob
 	for _, j := range st.RemoteJobs {
@@ -204,10 +205,14 @@ func dueJobs(st *catalog.State, me atoll.UUID, now time.Time) []catalog.RemoteJo
 	}
 	slices.SortFunc(jobs, func(a, b catalog.RemoteJob) int { return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID)) })
 	copying := map[catalog.RemoteCopyKey]bool{}
+	full := map[string]bool{}
 	return slices.DeleteFunc(jobs, func(j catalog.RemoteJob) bool {
 		queued := false
 		if key := (catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}); j.Kind == catalog.JobCopy {
 			queued, copying[key] = copying[key], true
+		}
+		if j.FoundFull && !queued {
+			queued, full[j.Remote] = full[j.Remote], true
 		}
 		_, alive := st.Processes[j.Process]
 		// A pause longer than maxPause comes from a clock that was ahead.
@@ -322,7 +327,7 @@ func (r *Runner) run(ctx context.Context, j *job) error {
 	case catalog.JobVerify:
 		return r.verify(ctx, store, j)
 	case catalog.JobPrune:
-		return prune(ctx, store, j)
+		return r.runPrune(ctx, store, j)
 	}
 	return fmt.Errorf("a job of kind %q: %w", j.Kind, atoll.ErrUnsupported)
 }
@@ -342,7 +347,7 @@ func retryable(j catalog.RemoteJob, err error) bool {
 	transient := []error{atoll.ErrUnreachable, atoll.ErrUnavailable, atoll.ErrTimeout, atoll.ErrBusy, atoll.ErrConflict,
 		atoll.ErrFenced, atoll.ErrClosed, context.DeadlineExceeded}
 	passing := slices.ContainsFunc(transient, func(kind error) bool { return errors.Is(err, kind) })
-	if j.Scheduled {
+	if j.Scheduled || j.FoundFull && errors.Is(err, atoll.ErrNoSpace) {
 		return passing || j.Failures < maxFailures
 	}
 	return passing && j.Failures < maxFailures
@@ -366,6 +371,9 @@ func (r *Runner) finish(ctx context.Context, j *job, failure error) error {
 	}
 	if failure != nil {
 		r.cleanUp(ctx, j, failure, retry)
+	}
+	if !retry {
+		r.recordVerification(ctx, rec, failure)
 	}
 	_, err = r.update(ctx, j.RemoteJob, func(out *catalog.RemoteJob) {
 		out.Bytes, out.Notes, out.CopyID, out.Error, out.ErrorKind, out.Hint = j.Bytes, j.Notes, j.CopyID, "", "", ""
@@ -407,8 +415,10 @@ func (r *Runner) announce(ctx context.Context, j catalog.RemoteJob, failure erro
 	case retry:
 		r.opts.Log.Warn("job of a remote failed; retrying", "task", j.ID, "what", event.Text, "err", failure)
 		return
-	case failure == nil && j.Scheduled:
+	case failure == nil && (j.Scheduled || j.Scrub != nil):
 		return
+	case failure == nil && j.Loss != nil:
+		event.Level, event.Text = "error", fmt.Sprintf("%s: done, with %s lost", event.Text, atoll.FormatSize(j.Loss.Bytes))
 	case failure == nil:
 		event.Text += ": done"
 	case j.Cancel:

@@ -22,6 +22,8 @@ func TestDueJobs(t *testing.T) {
 		{ID: "theirs", Kind: catalog.JobCopy, Medium: 2, Process: other},
 		{ID: "behind-theirs", Kind: catalog.JobCopy, Medium: 2},
 		{ID: "orphan", Kind: catalog.JobRestore, Medium: 3, Process: dead},
+		{ID: "full", Kind: catalog.JobCopy, Medium: 4, FoundFull: true},
+		{ID: "behind-full", Kind: catalog.JobCopy, Medium: 5, FoundFull: true},
 		{ID: "paused", Kind: catalog.JobVerify, NotBefore: monday.Add(time.Second)},
 		{ID: "clock-was-ahead", Kind: catalog.JobVerify, NotBefore: monday.Add(time.Hour)},
 	} {
@@ -32,7 +34,7 @@ func TestDueJobs(t *testing.T) {
 	for _, j := range dueJobs(st, me, monday) {
 		ids = append(ids, j.ID)
 	}
-	if got, want := strings.Join(ids, " "), "mine canceled other-remote orphan clock-was-ahead"; got != want {
+	if got, want := strings.Join(ids, " "), "mine canceled other-remote orphan full clock-was-ahead"; got != want {
 		t.Errorf("due: %s, want %s", got, want)
 	}
 }

@@ -162,10 +162,12 @@ func withAdvice(rec catalog.Remote, err error) error {
 const probePrefix = "probe-"
 
 // WithProbe runs fn while the store has an object of a new name. A server that finds it there
-// sees the same store, and not another one at the same address.
+// sees the same store, and not another one at the same address. The name is empty if the store is full.
 func (s *Store) WithProbe(ctx context.Context, fn func(probe string) error) error {
 	probe := probePrefix + strings.ToLower(rand.Text())
-	if err := s.objects.Put(ctx, probe, []byte("probe\n")); err != nil {
+	if err := s.objects.Put(ctx, probe, []byte("probe\n")); errors.Is(err, atoll.ErrNoSpace) {
+		return fn("")
+	} else if err != nil {
 		return fmt.Errorf("remote %q: %w", s.name, err)
 	}
 	err := fn(probe)

@@ -4,18 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/remote"
 )
 
 // verify checks copies. One that is damaged, archived or gone stops counting as its medium's last good copy.
 func (r *Runner) verify(ctx context.Context, store *Store, j *job) error {
-	before := r.cat.State()
-	result, err := store.Verify(ctx, remote.VerifyOptions{Medium: j.Source, ID: j.CopyID, ReadData: j.ReadData, Progress: j.progress})
+	var sample remote.Sample
+	if j.Scrub != nil {
+		sample = remote.Sample(*j.Scrub)
+	}
+	result, err := store.Verify(ctx, remote.VerifyOptions{Medium: j.Source, ID: j.CopyID, ReadData: j.ReadData, Sample: sample, Progress: j.progress})
 	if err != nil && !errors.Is(err, atoll.ErrCorrupt) && len(result.Copies) == 0 {
 		return err
 	}
@@ -28,7 +29,7 @@ func (r *Runner) verify(ctx context.Context, store *Store, j *job) error {
 			archived = append(archived, describe(c))
 		}
 	}
-	lost, failure := Reconcile(ctx, r.cat, before, store, archived...)
+	lost, failure := reconcile(ctx, r.cat, r.cat.State(), store, "", verdictsOf(result, j.ReadData))
 	switch {
 	case failure != nil:
 		return failure
@@ -55,51 +56,15 @@ func (r *Runner) verify(ctx context.Context, store *Store, j *job) error {
 	return api.WithHint(err, fmt.Sprintf("a new copy sends the lost data again: %q", "atoll remote copy "+j.Remote+" NAME"))
 }
 
-// Reconcile finds the media whose last good copy, as recorded in st, is damaged, gone or among
-// archived. It records their newest intact copies instead, and returns their names.
-func Reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, store *Store, archived ...Copy) (names []string, err error) {
-	list, err := store.Listing(ctx, "")
-	if err != nil {
-		return nil, err
-	}
-	unusable := map[string]bool{}
-	for _, c := range archived {
-		unusable[c.ID] = true
-	}
-	intact, newest := map[string]bool{}, map[string]catalog.GoodCopy{}
-	for _, c := range filter(list.Copies(), func(c Copy) bool { return c.Restorable() == nil && !unusable[c.ID] }) {
-		intact[c.ID], newest[c.Medium] = true, c.good()
-	}
-	for key, state := range st.RemoteCopies {
-		if key.Remote != store.name || state.Last.ID == "" || intact[state.Last.ID] {
-			continue
-		}
-		lost := false
-		rec, err := cat.Medium(ctx, key.Medium)
-		if err == nil {
-			_, err = cat.UpdateRemoteCopy(ctx, rec, key.Remote, func(c *catalog.RemoteCopy) {
-				if lost = c.Last.ID == state.Last.ID; lost { // Otherwise retention has replaced the copy meanwhile.
-					c.Last = newest[sourceName(st.Cluster.ID, key.Medium)]
-				}
-			})
-		}
-		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
-			return nil, err
-		}
-		if lost {
-			names = append(names, state.Name)
-		}
-	}
-	slices.Sort(names)
-	return names, nil
-}
-
 func prune(ctx context.Context, store *Store, j *job) error {
 	result, err := store.Prune(ctx, remote.PruneOptions{Progress: j.progress})
 	if err != nil {
 		return err
 	}
 	j.Bytes = result.Freed
+	if result.Deferred > 0 {
+		j.note("the store was too full to shrink %d objects; prune again once it has space", result.Deferred)
+	}
 	j.note("%s remain in the store", atoll.FormatSize(result.Kept))
 	return nil
 }

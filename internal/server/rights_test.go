@@ -142,6 +142,7 @@ func TestRights(t *testing.T) {
 		{false, false, &atollv1.CheckRemoteRequest{}},
 		{false, false, &atollv1.ListRemotesRequest{}},
 		{false, false, &atollv1.SetRemoteRateRequest{}},
+		{false, false, &atollv1.SetRemoteScrubRequest{}},
 		{false, false, &atollv1.RemoveRemoteRequest{}},
 		{false, false, &atollv1.CopyToRemoteRequest{}},
 		{false, false, &atollv1.SetRemoteScheduleRequest{}},

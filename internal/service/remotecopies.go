@@ -226,15 +226,21 @@ func (b *Backend) endRemoteSchedule(ctx context.Context, rec catalog.Medium, rem
 
 // ListCopies implements api.Remotes.
 func (b *Backend) ListCopies(ctx context.Context, q *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error) {
+	unfinished, err := b.listUnfinished(ctx, q.Remote, q.Name)
+	if err != nil {
+		return nil, err
+	}
 	list, err := b.listStore(ctx, q.Remote)
 	copies := list.Copies()
 	if err == nil && q.Name != "" {
-		copies, err = list.Match(q.Name)
+		if copies, err = list.Match(q.Name); len(unfinished) > 0 {
+			err = unlessMissing(err)
+		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	out := &atollv1.ListCopiesResponse{Omitted: int32(max(len(copies)-maxListedCopies, 0))}
+	out := &atollv1.ListCopiesResponse{Unfinished: unfinished, Omitted: int32(max(len(copies)-maxListedCopies, 0))}
 	for _, c := range copies[:min(len(copies), maxListedCopies)] {
 		out.Copies = append(out.Copies, copyMessage(c))
 	}
@@ -315,6 +321,11 @@ func (b *Backend) PruneRemote(ctx context.Context, q *atollv1.PruneRemoteRequest
 	}
 	if q.DryRun {
 		return &atollv1.RemoteTasks{Notes: labels}, nil
+	}
+	if q.Unfinished {
+		if err := store.AbandonUnfinished(ctx, b.cat.State()); err != nil {
+			return nil, err
+		}
 	}
 	for _, id := range ids {
 		if err = store.Forget(ctx, id); err != nil {

@@ -26,7 +26,7 @@ func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromR
 	if q.All == (len(q.Copies) > 0) || q.NewName != "" && len(q.Copies) != 1 {
 		return nil, fmt.Errorf("restore: want either copies or all, and a new name only for a single copy: %w", atoll.ErrInvalid)
 	}
-	if err := cmp.Or(checkCount(len(q.Copies), 0), checkRemoteRate(q.Rate)); err != nil {
+	if err := cmp.Or(checkCount(len(q.Copies), 0), checkRemoteRate(q.Rate), b.checkAllowHoles(q)); err != nil {
 		return nil, err
 	}
 	if q.Redundancy != "" {
@@ -78,6 +78,7 @@ func (b *Backend) newChooser(ctx context.Context, store *offsite.Store, q *atoll
 		return ch, err
 	}
 	ch.Now, ch.Origins = time.Now(), map[string]string{}
+	ch.AllowHoles = q.AllowHoles
 	if q.At != nil {
 		ch.At = q.At.AsTime()
 	}
@@ -221,6 +222,7 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	}
 	started, err := b.startJobs(ctx, catalog.RemoteJob{
 		Kind: catalog.JobRestore, Remote: q.Remote, Medium: rec.ID, Name: rec.Name, Version: c.Meta.Version, CopyID: c.ID, Rate: q.Rate, Total: c.Meta.Used,
+		AllowHoles: q.AllowHoles,
 	})
 	if err != nil {
 		return 0, err

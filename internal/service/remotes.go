@@ -217,7 +217,9 @@ func (b *Backend) ListRemotes(context.Context, *atollv1.ListRemotesRequest) (*at
 	st, now := b.cat.State(), time.Now()
 	out := &atollv1.ListRemotesResponse{Summaries: remoteSummaries(st, now)}
 	for _, name := range slices.Sorted(maps.Keys(st.Remotes)) {
-		out.Remotes = append(out.Remotes, remoteMessage(st.Remotes[name]))
+		m := remoteMessage(st.Remotes[name])
+		m.Scrub = scrubMessage(st, st.Remotes[name])
+		out.Remotes = append(out.Remotes, m)
 	}
 	for key, c := range st.RemoteCopies {
 		state := copyState(key.Remote, c, now)
@@ -237,6 +239,7 @@ func copyState(remote string, c catalog.RemoteCopy, now time.Time) *atollv1.Copy
 		Medium: c.Name, Kind: string(c.Kind), Remote: remote, Version: c.Last.Version, Keep: c.Keep,
 		Overdue: c.Overdue(now), Failed: c.Error != "", Trashed: c.Trashed,
 	}
+	out.Damaged, out.DamagedCopies = c.Damage.Newest, int32(c.Damage.Copies)
 	if !c.Last.Time.IsZero() {
 		out.Time, out.Finished = timestamppb.New(c.Last.Time), timestamppb.New(c.Last.Finished)
 	}

@@ -23,6 +23,7 @@ func jobTask(j catalog.RemoteJob) *atollv1.Task {
 		State: taskRunning, Error: j.Error, Started: timestamppb.New(j.Created),
 		Remote: &atollv1.RemoteWork{Remote: j.Remote, Medium: j.Name, Version: j.Version, CopyId: j.CopyID, Bytes: j.Bytes, Notes: j.Notes},
 	}
+	t.Remote.Loss = lossMessage(j.Loss)
 	if j.Error != "" {
 		t.Remote.Failure = &atollv1.ErrorDetail{Code: j.ErrorKind, Hint: j.Hint}
 	}

@@ -146,6 +146,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.RemoteServiceCheckRemoteProcedure, who: admins},
 		{procedure: rpcs.RemoteServiceListRemotesProcedure, who: admins},
 		{procedure: rpcs.RemoteServiceSetRemoteRateProcedure, who: admins},
+		{procedure: rpcs.RemoteServiceSetRemoteScrubProcedure, who: admins},
 		{procedure: rpcs.RemoteServiceRemoveRemoteProcedure, who: admins},
 		{procedure: rpcs.RemoteServiceCopyToRemoteProcedure, who: admins},
 		{procedure: rpcs.RemoteServiceSetRemoteScheduleProcedure, who: admins},

@@ -25,6 +25,7 @@ const (
 	ExitUnavailable = 7
 	ExitDamaged     = 8
 	ExitNoSpace     = 9
+	ExitHoles       = 10
 	ExitInterrupted = 130
 )
 
@@ -43,6 +44,7 @@ var exitTexts = []struct {
 	{ExitUnavailable, "unreachable or timed out; a retry may succeed"},
 	{ExitDamaged, "damaged data, or a comparison found a difference"},
 	{ExitNoSpace, "no space left"},
+	{ExitHoles, "restored, but with holes"},
 	{ExitInterrupted, "interrupted"},
 }
 

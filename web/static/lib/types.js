@@ -51,6 +51,7 @@
  * @property {string} [keep]
  * @property {string} [error]
  * @property {boolean} [overdue]
+ * @property {boolean} [damaged]
  * @property {boolean} [failed]
  * @property {boolean} [trashed]
  */

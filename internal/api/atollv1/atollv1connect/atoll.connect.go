@@ -313,6 +313,9 @@ const (
 	// RemoteServiceVerifyRemoteProcedure is the fully-qualified name of the RemoteService's
 	// VerifyRemote RPC.
 	RemoteServiceVerifyRemoteProcedure = "/atoll.v1.RemoteService/VerifyRemote"
+	// RemoteServiceSetRemoteScrubProcedure is the fully-qualified name of the RemoteService's
+	// SetRemoteScrub RPC.
+	RemoteServiceSetRemoteScrubProcedure = "/atoll.v1.RemoteService/SetRemoteScrub"
 	// RemoteServiceRestoreFromRemoteProcedure is the fully-qualified name of the RemoteService's
 	// RestoreFromRemote RPC.
 	RemoteServiceRestoreFromRemoteProcedure = "/atoll.v1.RemoteService/RestoreFromRemote"
@@ -3266,6 +3269,8 @@ type RemoteServiceClient interface {
 	ListCopies(context.Context, *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error)
 	// VerifyRemote starts a task that checks copies without restoring them.
 	VerifyRemote(context.Context, *atollv1.VerifyRemoteRequest) (*atollv1.RemoteTasks, error)
+	// SetRemoteScrub changes the schedule on which a store is verified.
+	SetRemoteScrub(context.Context, *atollv1.SetRemoteScrubRequest) (*atollv1.RemoteScrub, error)
 	// RestoreFromRemote creates media from copies, and starts a task that fills each.
 	RestoreFromRemote(context.Context, *atollv1.RestoreFromRemoteRequest) (*atollv1.RemoteTasks, error)
 	// PruneRemote deletes the named copies, if any, and starts a task that frees unused space.
@@ -3337,6 +3342,12 @@ func NewRemoteServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(remoteServiceMethods.ByName("VerifyRemote")),
 			connect.WithClientOptions(opts...),
 		),
+		setRemoteScrub: connect.NewClient[atollv1.SetRemoteScrubRequest, atollv1.RemoteScrub](
+			httpClient,
+			baseURL+RemoteServiceSetRemoteScrubProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("SetRemoteScrub")),
+			connect.WithClientOptions(opts...),
+		),
 		restoreFromRemote: connect.NewClient[atollv1.RestoreFromRemoteRequest, atollv1.RemoteTasks](
 			httpClient,
 			baseURL+RemoteServiceRestoreFromRemoteProcedure,
@@ -3363,6 +3374,7 @@ type remoteServiceClient struct {
 	setRemoteSchedule *connect.Client[atollv1.SetRemoteScheduleRequest, atollv1.CopyState]
 	listCopies        *connect.Client[atollv1.ListCopiesRequest, atollv1.ListCopiesResponse]
 	verifyRemote      *connect.Client[atollv1.VerifyRemoteRequest, atollv1.RemoteTasks]
+	setRemoteScrub    *connect.Client[atollv1.SetRemoteScrubRequest, atollv1.RemoteScrub]
 	restoreFromRemote *connect.Client[atollv1.RestoreFromRemoteRequest, atollv1.RemoteTasks]
 	pruneRemote       *connect.Client[atollv1.PruneRemoteRequest, atollv1.RemoteTasks]
 }
@@ -3448,6 +3460,15 @@ func (c *remoteServiceClient) VerifyRemote(ctx context.Context, req *atollv1.Ver
 	return nil, err
 }
 
+// SetRemoteScrub calls atoll.v1.RemoteService.SetRemoteScrub.
+func (c *remoteServiceClient) SetRemoteScrub(ctx context.Context, req *atollv1.SetRemoteScrubRequest) (*atollv1.RemoteScrub, error) {
+	response, err := c.setRemoteScrub.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // RestoreFromRemote calls atoll.v1.RemoteService.RestoreFromRemote.
 func (c *remoteServiceClient) RestoreFromRemote(ctx context.Context, req *atollv1.RestoreFromRemoteRequest) (*atollv1.RemoteTasks, error) {
 	response, err := c.restoreFromRemote.CallUnary(ctx, connect.NewRequest(req))
@@ -3488,6 +3509,8 @@ type RemoteServiceHandler interface {
 	ListCopies(context.Context, *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error)
 	// VerifyRemote starts a task that checks copies without restoring them.
 	VerifyRemote(context.Context, *atollv1.VerifyRemoteRequest) (*atollv1.RemoteTasks, error)
+	// SetRemoteScrub changes the schedule on which a store is verified.
+	SetRemoteScrub(context.Context, *atollv1.SetRemoteScrubRequest) (*atollv1.RemoteScrub, error)
 	// RestoreFromRemote creates media from copies, and starts a task that fills each.
 	RestoreFromRemote(context.Context, *atollv1.RestoreFromRemoteRequest) (*atollv1.RemoteTasks, error)
 	// PruneRemote deletes the named copies, if any, and starts a task that frees unused space.
@@ -3555,6 +3578,12 @@ func NewRemoteServiceHandler(svc RemoteServiceHandler, opts ...connect.HandlerOp
 		connect.WithSchema(remoteServiceMethods.ByName("VerifyRemote")),
 		connect.WithHandlerOptions(opts...),
 	)
+	remoteServiceSetRemoteScrubHandler := connect.NewUnaryHandlerSimple(
+		RemoteServiceSetRemoteScrubProcedure,
+		svc.SetRemoteScrub,
+		connect.WithSchema(remoteServiceMethods.ByName("SetRemoteScrub")),
+		connect.WithHandlerOptions(opts...),
+	)
 	remoteServiceRestoreFromRemoteHandler := connect.NewUnaryHandlerSimple(
 		RemoteServiceRestoreFromRemoteProcedure,
 		svc.RestoreFromRemote,
@@ -3587,6 +3616,8 @@ func NewRemoteServiceHandler(svc RemoteServiceHandler, opts ...connect.HandlerOp
 			remoteServiceListCopiesHandler.ServeHTTP(w, r)
 		case RemoteServiceVerifyRemoteProcedure:
 			remoteServiceVerifyRemoteHandler.ServeHTTP(w, r)
+		case RemoteServiceSetRemoteScrubProcedure:
+			remoteServiceSetRemoteScrubHandler.ServeHTTP(w, r)
 		case RemoteServiceRestoreFromRemoteProcedure:
 			remoteServiceRestoreFromRemoteHandler.ServeHTTP(w, r)
 		case RemoteServicePruneRemoteProcedure:
@@ -3634,6 +3665,10 @@ func (UnimplementedRemoteServiceHandler) ListCopies(context.Context, *atollv1.Li
 
 func (UnimplementedRemoteServiceHandler) VerifyRemote(context.Context, *atollv1.VerifyRemoteRequest) (*atollv1.RemoteTasks, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.VerifyRemote is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) SetRemoteScrub(context.Context, *atollv1.SetRemoteScrubRequest) (*atollv1.RemoteScrub, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.SetRemoteScrub is not implemented"))
 }
 
 func (UnimplementedRemoteServiceHandler) RestoreFromRemote(context.Context, *atollv1.RestoreFromRemoteRequest) (*atollv1.RemoteTasks, error) {

@@ -1,0 +1,136 @@
+package offsite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/remote"
+)
+
+// verdicts has what a job has just found out about copies, by their IDs. The store may not know it.
+type verdicts map[string]remote.Copy
+
+// Reconcile brings the records of the media in st into agreement with the store. It returns the
+// names of those whose last good copy is damaged or gone.
+func Reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, store *Store) ([]string, error) {
+	return reconcile(ctx, cat, st, store, "", nil)
+}
+
+// reconcile is Reconcile for one source, or for all if that is empty.
+func reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, store *Store, source string, found verdicts) (names []string, err error) {
+	list, err := store.Listing(ctx, source)
+	if err != nil {
+		return nil, err
+	}
+	byPrefix := map[string][]Copy{} // An unreadable copy has an ID, but no source.
+	for _, h := range list.media {
+		prefix, _, _ := strings.Cut(h.copies[0].ID, "-")
+		byPrefix[prefix] = h.copies
+	}
+	for key, state := range st.RemoteCopies {
+		own := sourceName(st.Cluster.ID, key.Medium)
+		if key.Remote != store.name || source != "" && source != own {
+			continue
+		}
+		last, damage, lost := assess(state, byPrefix[store.IDPrefix(own)], found)
+		if last.ID == state.Last.ID && damage == state.Damage {
+			continue
+		}
+		applied := false
+		rec, err := cat.Medium(ctx, key.Medium)
+		if err == nil {
+			_, err = cat.UpdateRemoteCopy(ctx, rec, key.Remote, func(c *catalog.RemoteCopy) {
+				if applied = c.Last.ID == state.Last.ID; applied { // Otherwise a copy has ended meanwhile.
+					c.Last, c.Damage = last, damage
+				}
+			})
+		}
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return nil, err
+		}
+		if lost && applied {
+			names = append(names, state.Name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+// assess returns the last good copy and the damage of a medium, given its copies with the oldest
+// first. lost says that the copy in state is no longer good.
+func assess(state catalog.RemoteCopy, copies []Copy, found verdicts) (last catalog.GoodCopy, damage catalog.CopyDamage, lost bool) {
+	lost = state.Last.ID != ""
+	for _, c := range copies {
+		verdict, checked := found[c.ID]
+		if !c.Damaged && (verdict.Damaged || !checked && c.ID == state.Damage.Unnoted) {
+			c.Damaged, damage.Unnoted = true, c.ID
+		}
+		if damage.Newest = errors.Is(c.Restorable(), atoll.ErrCorrupt); damage.Newest {
+			damage.Copies++
+		} else if c.Restorable() == nil && !verdict.Archived {
+			last, lost = c.good(), lost && c.ID != state.Last.ID
+		}
+	}
+	if repaired := state.Damage.Newest && !damage.Newest; !lost && !repaired {
+		last = state.Last
+	}
+	return last, damage, lost
+}
+
+// recordDamage updates the records after a job has found or replaced damaged copies of a source,
+// or of any if that is empty. The job's own result matters more than a failure here.
+func (r *Runner) recordDamage(ctx context.Context, store *Store, source string, damagedIDs ...string) {
+	found := verdicts{}
+	for _, id := range damagedIDs {
+		found[id] = remote.Copy{Damaged: true}
+	}
+	if _, err := reconcile(ctx, r.cat, r.cat.State(), store, source, found); err != nil && ctx.Err() == nil {
+		r.opts.Log.Warn("damaged copies not recorded", "remote", store.name, "err", err)
+	}
+}
+
+// noteKnownDamage stores the notes for which the store had no space, so that a new copy does not
+// build on damaged data. It has to read the medium's data to find them again.
+func (r *Runner) noteKnownDamage(ctx context.Context, store *Store, j *job, source string) error {
+	if r.copyState(j).Damage.Unnoted == "" {
+		return nil
+	}
+	full := fmt.Errorf("note damage in the store: %w", atoll.ErrNoSpace)
+	err := store.WithProbe(ctx, func(probe string) error {
+		if probe == "" {
+			return full
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	result, err := store.Verify(ctx, remote.VerifyOptions{Medium: source, ReadData: true})
+	if err != nil && len(result.Copies) == 0 {
+		return err
+	}
+	if _, err = reconcile(ctx, r.cat, r.cat.State(), store, source, verdictsOf(result, true)); err == nil && r.copyState(j).Damage.Unnoted != "" {
+		return full
+	}
+	return err
+}
+
+// verdictsOf returns what a verification has proved. Only one that read all data proves a copy intact.
+func verdictsOf(result remote.VerifyResult, readData bool) verdicts {
+	found := verdicts{}
+	for _, c := range result.Copies {
+		if c.Damaged || c.Archived || readData {
+			found[c.ID] = c
+		}
+	}
+	return found
+}
+
+func (r *Runner) copyState(j *job) catalog.RemoteCopy {
+	return r.cat.State().RemoteCopies[catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}]
+}

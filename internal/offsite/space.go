@@ -1,0 +1,146 @@
+package offsite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/remote"
+)
+
+// UnfinishedCopies returns the copies that are running or were interrupted, whichever cluster began them.
+func (s *Store) UnfinishedCopies(ctx context.Context) ([]Copy, error) {
+	stored, err := s.Unfinished(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("remote %q: %w", s.name, err)
+	}
+	copies := make([]Copy, len(stored))
+	for i, c := range stored {
+		copies[i] = describe(c)
+	}
+	return copies, nil
+}
+
+// AbandonUnfinished gives up the unfinished copies of all media that this cluster is not copying.
+func (s *Store) AbandonUnfinished(ctx context.Context, st *catalog.State) error {
+	copying := s.sourcesInProgress(st)
+	_, err := s.abandonIf(ctx, func(source string) bool { return !copying[source] })
+	return err
+}
+
+func (s *Store) sourcesInProgress(st *catalog.State) map[string]bool {
+	sources := map[string]bool{}
+	for _, j := range st.RemoteJobs {
+		if j.Kind == catalog.JobCopy && j.Remote == s.name && j.Active() {
+			sources[sourceName(st.Cluster.ID, j.Medium)] = true
+		}
+	}
+	return sources
+}
+
+// abandonIf gives up the unfinished copies of the selected sources, and returns the sources that had any.
+func (s *Store) abandonIf(ctx context.Context, selected func(source string) bool) (map[string]bool, error) {
+	copies, err := s.Unfinished(ctx)
+	sources := map[string]bool{}
+	for _, c := range copies {
+		if err == nil && selected(c.Medium) {
+			sources[c.Medium], err = true, s.Abandon(ctx, c.ID)
+		}
+	}
+	return sources, err
+}
+
+// afterFull frees what a copy has sent before the store became full, and returns the job's error.
+// Another copy may have taken the space, so the job gets one more attempt; dueJobs runs those one at a time.
+func (r *Runner) afterFull(ctx context.Context, store *Store, j *job, failure error) error {
+	if err := r.freeSpace(ctx, store, j); err != nil {
+		j.note("not all unused space was freed: %v", err)
+	}
+	failure = api.WithHint(failure, `enlarge the store, lower --keep, or delete copies with "atoll remote forget"`)
+	if j.FoundFull {
+		return finalError{failure}
+	}
+	if _, err := r.update(ctx, j.RemoteJob, func(rec *catalog.RemoteJob) { rec.FoundFull = true }); err != nil {
+		return err
+	}
+	return failure
+}
+
+// freeSpace deletes a job's unfinished and expired copies, and this cluster's unfinished copies
+// that no job continues.
+func (r *Runner) freeSpace(ctx context.Context, store *Store, j *job) error {
+	st := r.cat.State()
+	own, copying := sourceName(st.Cluster.ID, j.Medium), store.sourcesInProgress(st)
+	sources, err := store.abandonIf(ctx, func(source string) bool {
+		return source == own || clusterOf(source) == clusterOf(own) && !copying[source]
+	})
+	sources[own] = true
+	for source := range sources {
+		_, failed := store.Prune(ctx, remote.PruneOptions{Medium: source})
+		err = errors.Join(err, failed)
+	}
+	return errors.Join(err, r.retainNow(ctx, store, j))
+}
+
+// retainNow applies the retention of a job's medium without a new copy. It waits with that while the
+// store takes a damaged copy for intact, since it might keep only that one.
+func (r *Runner) retainNow(ctx context.Context, store *Store, j *job) error {
+	state := r.copyState(j)
+	if !state.Scheduled || state.Damage.Unnoted != "" {
+		return nil
+	}
+	source := sourceName(r.cat.State().Cluster.ID, j.Medium)
+	err := retain(ctx, store, source, state.Keep, func(id string) bool { return id == state.Last.ID || beingRead(r.cat.State(), id) })
+	if state.Damage.Copies > 0 {
+		r.recordDamage(ctx, store, source)
+	}
+	return err
+}
+
+// startRetention adds a job for each medium whose retention has changed.
+func (r *Runner) startRetention(ctx context.Context, st *catalog.State) error {
+	for key, c := range st.RemoteCopies {
+		if !c.KeepChanged {
+			continue
+		}
+		rec, err := r.cat.Medium(ctx, key.Medium)
+		if err == nil {
+			_, err = r.cat.AddRemoteJob(ctx, catalog.RemoteJob{Kind: catalog.JobPrune, Remote: key.Remote, Medium: key.Medium, Name: c.Name, Scheduled: true})
+		}
+		if err == nil {
+			_, err = r.cat.UpdateRemoteCopy(ctx, rec, key.Remote, func(now *catalog.RemoteCopy) { now.KeepChanged = now.Keep != c.Keep })
+		}
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// runPrune runs a job that frees space. A scheduled one applies a changed retention.
+func (r *Runner) runPrune(ctx context.Context, store *Store, j *job) (err error) {
+	if j.Scheduled {
+		err = r.retainNow(ctx, store, j)
+	} else if err = prune(ctx, store, j); err == nil {
+		err = noteUnfinished(ctx, store, j)
+	}
+	if errors.Is(err, atoll.ErrCorrupt) {
+		r.recordDamage(ctx, store, "")
+	}
+	return err
+}
+
+func noteUnfinished(ctx context.Context, store *Store, j *job) error {
+	copies, err := store.Unfinished(ctx)
+	var held int64
+	for _, c := range copies {
+		held += c.Sent
+	}
+	if held > 0 {
+		j.note("unfinished copies hold %s; see %q", atoll.FormatSize(held), "atoll remote copies "+j.Remote)
+	}
+	return err
+}
