@@ -88,7 +88,7 @@ func holesInFiles(s *server, store string) {
 	flipStored(s.t, store, files["sub/0"][33<<19:][:32])
 	flipStored(s.t, store, files["sub/2"][1<<19:][:32])
 
-	s.mentions("every 7d, reading 2%", "remote", "scrub", "vault")
+	s.mentions("every 168h, reading 2%", "remote", "scrub", "vault")
 	s.refuses(2, "0 to 100", "remote", "scrub", "vault", "--percent", "101")
 	s.atoll("remote", "scrub", "vault", "--percent", "100", "--now")
 	s.awaitOutput("verification failed", "remote", "scrub", "vault")

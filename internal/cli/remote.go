@@ -305,6 +305,8 @@ func remoteLine(r *atollv1.RemoteSummary) string {
 	switch c := r.Oldest; {
 	case c == nil:
 		return text
+	case c.Time == nil && c.Damaged:
+		return fmt.Sprintf("%s; %s has no intact copy", text, c.Medium)
 	case c.Time == nil:
 		return fmt.Sprintf("%s; %s has no copy yet", text, c.Medium)
 	default:

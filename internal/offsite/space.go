@@ -89,7 +89,7 @@ func (r *Runner) freeSpace(ctx context.Context, store *Store, j *job) error {
 // store takes a damaged copy for intact, since it might keep only that one.
 func (r *Runner) retainNow(ctx context.Context, store *Store, j *job) error {
 	state := r.copyState(j)
-	if !state.Scheduled || state.Damage.Unnoted != "" {
+	if state.Keep == "" || state.Damage.Unnoted != "" {
 		return nil
 	}
 	source := sourceName(r.cat.State().Cluster.ID, j.Medium)
