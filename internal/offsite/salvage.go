@@ -76,7 +76,7 @@ func (r *Runner) salvage(ctx context.Context, store *Store, j *job, rec catalog.
 	}
 	memo := restoreMemo(c, j.Remote)
 	if loss != nil {
-		memo += fmt.Sprintf(", with %s lost", atoll.FormatSize(loss.Bytes))
+		memo += fmt.Sprintf(", with %s lost", atoll.HumanSize(loss.Bytes))
 		r.recordDamage(ctx, store, c.Medium, c.ID)
 	}
 	version, err := pages.Commit(ctx, volume.BackupOptions{Name: c.Meta.VersionName, Memo: memo})

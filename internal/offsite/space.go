@@ -140,7 +140,7 @@ func noteUnfinished(ctx context.Context, store *Store, j *job) error {
 		held += c.Sent
 	}
 	if held > 0 {
-		j.note("unfinished copies hold %s; see %q", atoll.FormatSize(held), "atoll remote copies "+j.Remote)
+		j.note("unfinished copies hold %s; see %q", atoll.HumanSize(held), "atoll remote copies "+j.Remote)
 	}
 	return err
 }

@@ -65,6 +65,6 @@ func prune(ctx context.Context, store *Store, j *job) error {
 	if result.Deferred > 0 {
 		j.note("the store was too full to shrink %d objects; prune again once it has space", result.Deferred)
 	}
-	j.note("%s remain in the store", atoll.FormatSize(result.Kept))
-	return nil
+	j.note("%s remain in the store", atoll.HumanSize(result.Kept))
+	return pruneVersions(ctx, store, j)
 }

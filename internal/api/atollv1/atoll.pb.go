@@ -8207,7 +8207,8 @@ type Entry struct {
 	Created    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created,proto3" json:"created,omitempty"`
 	InUse      bool                   `protobuf:"varint,8,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // open by a client
 	Properties map[string]string      `protobuf:"bytes,9,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Number     uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"` // small decimal id, as Curve's clients want one
+	Number     uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"`          // small decimal id, as Curve's clients want one
+	Incomplete bool                   `protobuf:"varint,200,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // its restore has not finished
 	// Of a medium in a listing with usage, as in Volume.
 	MappedBytes   *int64 `protobuf:"varint,40,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"`
 	Versions      *int32 `protobuf:"varint,41,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
@@ -8314,6 +8315,13 @@ func (x *Entry) GetNumber() uint64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *Entry) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 func (x *Entry) GetMappedBytes() int64 {
@@ -10496,6 +10504,11 @@ type Remote struct {
 	Rate            int64                  `protobuf:"varint,9,opt,name=rate,proto3" json:"rate,omitempty"`                          // bytes a second for each server; 0: no limit
 	ReadOnly        bool                   `protobuf:"varint,10,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // only list, verify and restore
 	Created         *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=created,proto3" json:"created,omitempty"`
+	Profile         string                 `protobuf:"bytes,200,opt,name=profile,proto3" json:"profile,omitempty"`                             // a section of the credentials file
+	Proxy           string                 `protobuf:"bytes,201,opt,name=proxy,proto3" json:"proxy,omitempty"`                                 // the URL of an HTTP proxy
+	VirtualHost     bool                   `protobuf:"varint,202,opt,name=virtual_host,json=virtualHost,proto3" json:"virtual_host,omitempty"` // send requests to BUCKET.HOST
+	Store           string                 `protobuf:"bytes,203,opt,name=store,proto3" json:"store,omitempty"`                                 // only from AddRemote: "found" or "created"
+	Versioned       bool                   `protobuf:"varint,204,opt,name=versioned,proto3" json:"versioned,omitempty"`                        // only from AddRemote: the bucket keeps deleted objects
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -10612,6 +10625,41 @@ func (x *Remote) GetCreated() *timestamppb.Timestamp {
 		return x.Created
 	}
 	return nil
+}
+
+func (x *Remote) GetProfile() string {
+	if x != nil {
+		return x.Profile
+	}
+	return ""
+}
+
+func (x *Remote) GetProxy() string {
+	if x != nil {
+		return x.Proxy
+	}
+	return ""
+}
+
+func (x *Remote) GetVirtualHost() bool {
+	if x != nil {
+		return x.VirtualHost
+	}
+	return false
+}
+
+func (x *Remote) GetStore() string {
+	if x != nil {
+		return x.Store
+	}
+	return ""
+}
+
+func (x *Remote) GetVersioned() bool {
+	if x != nil {
+		return x.Versioned
+	}
+	return false
 }
 
 // CopyState says how current a medium's copy at a remote is.
@@ -11185,6 +11233,7 @@ func (x *RemoteTasks) GetOmittedCode() string {
 type AddRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Existing      bool                   `protobuf:"varint,200,opt,name=existing,proto3" json:"existing,omitempty"` // fail if there is no store at the address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11224,6 +11273,13 @@ func (x *AddRemoteRequest) GetRemote() *Remote {
 		return x.Remote
 	}
 	return nil
+}
+
+func (x *AddRemoteRequest) GetExisting() bool {
+	if x != nil {
+		return x.Existing
+	}
+	return false
 }
 
 type CheckRemoteRequest struct {
@@ -12259,9 +12315,10 @@ func (x *RestoreFromRemoteRequest) GetCluster() string {
 type PruneRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
-	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                // NAME for all its copies, NAME@VERSION or an id
-	Unfinished    bool                   `protobuf:"varint,250,opt,name=unfinished,proto3" json:"unfinished,omitempty"`     // also delete the unfinished copies that no task here continues
-	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only list them, in notes
+	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                             // NAME for all its copies, NAME@VERSION or an id
+	Unfinished    bool                   `protobuf:"varint,250,opt,name=unfinished,proto3" json:"unfinished,omitempty"`                  // also delete the unfinished copies that no task here continues
+	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`              // only list them, in notes
+	PurgeAfter    *durationpb.Duration   `protobuf:"bytes,200,opt,name=purge_after,json=purgeAfter,proto3" json:"purge_after,omitempty"` // permanently remove from a versioned bucket what has been deleted for so long
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12322,6 +12379,13 @@ func (x *PruneRemoteRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *PruneRemoteRequest) GetPurgeAfter() *durationpb.Duration {
+	if x != nil {
+		return x.PurgeAfter
+	}
+	return nil
 }
 
 type MountRequest struct {
@@ -16495,7 +16559,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x11KeepImportRequest\x12\x1b\n" +
 	"\timport_id\x18\x01 \x01(\tR\bimportId\x12\x16\n" +
 	"\x06medium\x18\x02 \x01(\tR\x06medium\"\x14\n" +
-	"\x12KeepImportResponse\"\xf5\x03\n" +
+	"\x12KeepImportResponse\"\x96\x04\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1b\n" +
@@ -16510,7 +16574,10 @@ const file_atoll_proto_rawDesc = "" +
 	"properties\x18\t \x03(\v2\x1f.atoll.v1.Entry.PropertiesEntryR\n" +
 	"properties\x12\x16\n" +
 	"\x06number\x18\n" +
-	" \x01(\x04R\x06number\x12&\n" +
+	" \x01(\x04R\x06number\x12\x1f\n" +
+	"\n" +
+	"incomplete\x18\xc8\x01 \x01(\bR\n" +
+	"incomplete\x12&\n" +
 	"\fmapped_bytes\x18( \x01(\x03H\x00R\vmappedBytes\x88\x01\x01\x12\x1f\n" +
 	"\bversions\x18) \x01(\x05H\x01R\bversions\x88\x01\x01\x12\x16\n" +
 	"\x06server\x18* \x01(\tR\x06server\x1a=\n" +
@@ -16680,7 +16747,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eGetTaskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"#\n" +
 	"\x11CancelTaskRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xf8\x02\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x84\x04\n" +
 	"\x06Remote\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -16694,7 +16761,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04rate\x18\t \x01(\x03R\x04rate\x12\x1b\n" +
 	"\tread_only\x18\n" +
 	" \x01(\bR\breadOnly\x124\n" +
-	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"\xc1\x03\n" +
+	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12\x19\n" +
+	"\aprofile\x18\xc8\x01 \x01(\tR\aprofile\x12\x15\n" +
+	"\x05proxy\x18\xc9\x01 \x01(\tR\x05proxy\x12\"\n" +
+	"\fvirtual_host\x18\xca\x01 \x01(\bR\vvirtualHost\x12\x15\n" +
+	"\x05store\x18\xcb\x01 \x01(\tR\x05store\x12\x1d\n" +
+	"\tversioned\x18\xcc\x01 \x01(\bR\tversioned\"\xc1\x03\n" +
 	"\tCopyState\x12\x16\n" +
 	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -16753,9 +16825,10 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05tasks\x18\x01 \x03(\v2\x0e.atoll.v1.TaskR\x05tasks\x12\x14\n" +
 	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x18\n" +
 	"\aomitted\x18\x03 \x01(\x05R\aomitted\x12!\n" +
-	"\fomitted_code\x18\x04 \x01(\tR\vomittedCode\"<\n" +
+	"\fomitted_code\x18\x04 \x01(\tR\vomittedCode\"Y\n" +
 	"\x10AddRemoteRequest\x12(\n" +
-	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\"T\n" +
+	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x1b\n" +
+	"\bexisting\x18\xc8\x01 \x01(\bR\bexisting\"T\n" +
 	"\x12CheckRemoteRequest\x12(\n" +
 	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x14\n" +
 	"\x05probe\x18\x02 \x01(\tR\x05probe\"\x15\n" +
@@ -16833,14 +16906,16 @@ const file_atoll_proto_rawDesc = "" +
 	"redundancy\x18\x06 \x01(\tR\n" +
 	"redundancy\x12\x12\n" +
 	"\x04rate\x18\a \x01(\x03R\x04rate\x12\x18\n" +
-	"\acluster\x18\b \x01(\tR\acluster\"~\n" +
+	"\acluster\x18\b \x01(\tR\acluster\"\xbb\x01\n" +
 	"\x12PruneRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x1f\n" +
 	"\n" +
 	"unfinished\x18\xfa\x01 \x01(\bR\n" +
 	"unfinished\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x95\x01\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12;\n" +
+	"\vpurge_after\x18\xc8\x01 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"purgeAfter\"\x95\x01\n" +
 	"\fMountRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
@@ -17653,287 +17728,288 @@ var file_atoll_proto_depIdxs = []int32{
 	251, // 114: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
 	184, // 115: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
 	250, // 116: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	189, // 117: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	251, // 118: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	250, // 119: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	250, // 120: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	251, // 121: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	196, // 122: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	250, // 123: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	197, // 124: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	197, // 125: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	197, // 126: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	197, // 127: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	197, // 128: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	250, // 129: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	12,  // 130: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	204, // 131: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	207, // 132: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	250, // 133: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	251, // 134: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	250, // 135: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	251, // 136: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	208, // 137: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	251, // 138: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	208, // 139: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	251, // 140: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	222, // 141: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	223, // 142: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	249, // 143: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	251, // 144: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	250, // 145: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	223, // 146: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 147: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	230, // 148: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	250, // 149: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	233, // 150: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	250, // 151: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	233, // 152: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	236, // 153: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	250, // 154: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	236, // 155: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	251, // 156: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 157: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 158: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 159: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 160: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 161: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 162: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 163: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 164: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 165: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 166: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 167: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 168: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 169: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 170: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 171: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 172: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 173: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 174: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 175: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 176: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 177: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 178: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 179: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 180: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 181: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 182: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 183: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 184: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 185: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 186: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 187: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 188: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 189: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 190: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 191: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 192: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 193: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 194: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 195: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 196: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 197: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 198: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 199: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 200: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 201: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 202: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 203: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 204: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 205: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 206: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 207: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 208: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 209: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 210: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 211: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 212: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 213: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 214: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 215: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 216: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 217: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 218: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 219: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 220: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 221: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 222: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 223: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 224: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 225: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 226: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 227: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 228: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 229: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 230: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 231: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 232: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 233: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 234: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	169, // 235: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	170, // 236: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	172, // 237: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	174, // 238: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	175, // 239: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	177, // 240: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	178, // 241: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	179, // 242: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	185, // 243: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	182, // 244: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	186, // 245: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	187, // 246: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	188, // 247: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	190, // 248: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	192, // 249: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	209, // 250: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	210, // 251: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	212, // 252: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	213, // 253: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	214, // 254: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	215, // 255: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	216, // 256: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	218, // 257: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	220, // 258: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	224, // 259: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	226, // 260: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	228, // 261: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	194, // 262: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	198, // 263: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	200, // 264: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	202, // 265: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	205, // 266: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	231, // 267: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	234, // 268: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 269: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 270: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 271: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 272: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	237, // 273: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	239, // 274: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 275: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 276: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 277: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 278: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 279: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 280: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 281: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 282: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 283: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 284: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 285: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 286: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 287: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 288: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 289: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 290: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 291: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 292: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 293: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 294: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 295: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 296: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 297: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 298: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 299: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 300: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 301: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 302: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 303: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 304: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 305: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 306: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 307: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 308: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 309: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 310: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 311: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 312: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 313: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 314: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 315: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 316: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 317: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 318: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 319: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 320: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 321: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 322: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 323: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 324: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 325: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 326: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 327: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 328: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 329: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 330: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 331: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 332: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 333: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 334: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 335: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 336: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 337: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 338: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 339: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 340: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 341: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 342: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 343: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 344: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 345: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 346: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 347: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 348: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 349: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 350: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 351: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 352: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 353: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	171, // 354: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	173, // 355: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 356: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	176, // 357: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 358: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 359: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	180, // 360: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 361: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	181, // 362: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	168, // 363: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 364: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	189, // 365: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	191, // 366: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	193, // 367: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	208, // 368: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	211, // 369: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	208, // 370: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	208, // 371: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	208, // 372: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	208, // 373: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	217, // 374: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	219, // 375: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	221, // 376: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	225, // 377: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	227, // 378: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	229, // 379: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	195, // 380: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	199, // 381: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	201, // 382: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	203, // 383: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	206, // 384: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	232, // 385: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	235, // 386: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 387: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 388: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 389: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 390: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	238, // 391: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	240, // 392: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	275, // [275:393] is the sub-list for method output_type
-	157, // [157:275] is the sub-list for method input_type
-	157, // [157:157] is the sub-list for extension type_name
-	157, // [157:157] is the sub-list for extension extendee
-	0,   // [0:157] is the sub-list for field type_name
+	251, // 117: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	189, // 118: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	251, // 119: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	250, // 120: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	250, // 121: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	251, // 122: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	196, // 123: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	250, // 124: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	197, // 125: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	197, // 126: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	197, // 127: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	197, // 128: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	197, // 129: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	250, // 130: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 131: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	204, // 132: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	207, // 133: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	250, // 134: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	251, // 135: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	250, // 136: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	251, // 137: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	208, // 138: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	251, // 139: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	208, // 140: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	251, // 141: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	222, // 142: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	223, // 143: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	249, // 144: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	251, // 145: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	250, // 146: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	223, // 147: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 148: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	230, // 149: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	250, // 150: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	233, // 151: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	250, // 152: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	233, // 153: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	236, // 154: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	250, // 155: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	236, // 156: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	251, // 157: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 158: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 159: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 160: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 161: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 162: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 163: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 164: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 165: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 166: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 167: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 168: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 169: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 170: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 171: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 172: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 173: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 174: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 175: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 176: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 177: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 178: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 179: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 180: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 181: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 182: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 183: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 184: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 185: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 186: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 187: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 188: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 189: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 190: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 191: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 192: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 193: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 194: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 195: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 196: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 197: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 198: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 199: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 200: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 201: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 202: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 203: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 204: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 205: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 206: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 207: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 208: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 209: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 210: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 211: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 212: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 213: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 214: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 215: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 216: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 217: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 218: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 219: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 220: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 221: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 222: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 223: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 224: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 225: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 226: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 227: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 228: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 229: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 230: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 231: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 232: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 233: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 234: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 235: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	169, // 236: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	170, // 237: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	172, // 238: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	174, // 239: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	175, // 240: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	177, // 241: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	178, // 242: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	179, // 243: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	185, // 244: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	182, // 245: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	186, // 246: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	187, // 247: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	188, // 248: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	190, // 249: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	192, // 250: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	209, // 251: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	210, // 252: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	212, // 253: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	213, // 254: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	214, // 255: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	215, // 256: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	216, // 257: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	218, // 258: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	220, // 259: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	224, // 260: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	226, // 261: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	228, // 262: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	194, // 263: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	198, // 264: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	200, // 265: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	202, // 266: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	205, // 267: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	231, // 268: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	234, // 269: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 270: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 271: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 272: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 273: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	237, // 274: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	239, // 275: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 276: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 277: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 278: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 279: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 280: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 281: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 282: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 283: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 284: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 285: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 286: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 287: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 288: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 289: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 290: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 291: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 292: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 293: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 294: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 295: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 296: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 297: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 298: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 299: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 300: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 301: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 302: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 303: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 304: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 305: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 306: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 307: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 308: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 309: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 310: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 311: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 312: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 313: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 314: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 315: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 316: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 317: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 318: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 319: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 320: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 321: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 322: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 323: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 324: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 325: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 326: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 327: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 328: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 329: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 330: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 331: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 332: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 333: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 334: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 335: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 336: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 337: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 338: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 339: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 340: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 341: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 342: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 343: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 344: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 345: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 346: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 347: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 348: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 349: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 350: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 351: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 352: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 353: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 354: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	171, // 355: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	173, // 356: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 357: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	176, // 358: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 359: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 360: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	180, // 361: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 362: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	181, // 363: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	168, // 364: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 365: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	189, // 366: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	191, // 367: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	193, // 368: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	208, // 369: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	211, // 370: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	208, // 371: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	208, // 372: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	208, // 373: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	208, // 374: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	217, // 375: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	219, // 376: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	221, // 377: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	225, // 378: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	227, // 379: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	229, // 380: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	195, // 381: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	199, // 382: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	201, // 383: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	203, // 384: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	206, // 385: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	232, // 386: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	235, // 387: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 388: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 389: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 390: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 391: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	238, // 392: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	240, // 393: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	276, // [276:394] is the sub-list for method output_type
+	158, // [158:276] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
