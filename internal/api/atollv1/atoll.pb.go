@@ -13712,8 +13712,11 @@ type Mirror struct {
 	ReceivedBytes int64                  `protobuf:"varint,10,opt,name=received_bytes,json=receivedBytes,proto3" json:"received_bytes,omitempty"` // for that snapshot, by a follower
 	PendingBytes  int64                  `protobuf:"varint,11,opt,name=pending_bytes,json=pendingBytes,proto3" json:"pending_bytes,omitempty"`    // received of the next one
 	Diverged      bool                   `protobuf:"varint,12,opt,name=diverged,proto3" json:"diverged,omitempty"`                                // it has changes that the source lacks, and waits for ResyncMirror
-	Error         string                 `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`                                       // why the last attempt failed
+	Error         string                 `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`                                       // why the last attempt failed, or else the problem's text
 	Hint          string                 `protobuf:"bytes,14,opt,name=hint,proto3" json:"hint,omitempty"`
+	Problem       *Problem               `protobuf:"bytes,210,opt,name=problem,proto3" json:"problem,omitempty"`     // mirror-split-brain, mirror-no-source or mirror-diverged
+	Snapshots     []string               `protobuf:"bytes,211,rep,name=snapshots,proto3" json:"snapshots,omitempty"` // IDs of all snapshots here, oldest first
+	Revision      string                 `protobuf:"bytes,212,opt,name=revision,proto3" json:"revision,omitempty"`   // changes with the role and the newest snapshot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13842,6 +13845,27 @@ func (x *Mirror) GetError() string {
 func (x *Mirror) GetHint() string {
 	if x != nil {
 		return x.Hint
+	}
+	return ""
+}
+
+func (x *Mirror) GetProblem() *Problem {
+	if x != nil {
+		return x.Problem
+	}
+	return nil
+}
+
+func (x *Mirror) GetSnapshots() []string {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *Mirror) GetRevision() string {
+	if x != nil {
+		return x.Revision
 	}
 	return ""
 }
@@ -14875,6 +14899,110 @@ func (x *ExchangeMirrorResponse) GetFresh() bool {
 	return false
 }
 
+type ReportMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Revision      string                 `protobuf:"bytes,3,opt,name=revision,proto3" json:"revision,omitempty"` // of the answering cluster's side; the report is ignored if that has changed
+	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`   // its code; empty for none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportMirrorRequest) Reset() {
+	*x = ReportMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[226]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportMirrorRequest) ProtoMessage() {}
+
+func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[226]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
+func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{226}
+}
+
+func (x *ReportMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+func (x *ReportMirrorRequest) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+type ReportMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportMirrorResponse) Reset() {
+	*x = ReportMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[227]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportMirrorResponse) ProtoMessage() {}
+
+func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[227]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
+func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{227}
+}
+
 type GetMirrorPagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -14889,7 +15017,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14901,7 +15029,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14914,7 +15042,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -14972,7 +15100,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14984,7 +15112,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14997,7 +15125,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -15042,7 +15170,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15054,7 +15182,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15067,7 +15195,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -15121,7 +15249,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15133,7 +15261,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15146,7 +15274,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -15167,7 +15295,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15179,7 +15307,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15192,7 +15320,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -15230,7 +15358,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15242,7 +15370,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15255,7 +15383,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -15313,7 +15441,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15325,7 +15453,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15338,7 +15466,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -15375,7 +15503,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15387,7 +15515,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15400,7 +15528,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *Key) GetKey() []byte {
@@ -15451,7 +15579,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15463,7 +15591,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15476,7 +15604,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -15526,7 +15654,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15538,7 +15666,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15551,7 +15679,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -15598,7 +15726,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15610,7 +15738,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15623,7 +15751,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -15686,7 +15814,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15698,7 +15826,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15711,7 +15839,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -15744,7 +15872,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15756,7 +15884,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15769,7 +15897,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -15787,7 +15915,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15799,7 +15927,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15812,7 +15940,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 type AddNodeResponse struct {
@@ -15825,7 +15953,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15837,7 +15965,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15850,7 +15978,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -17022,7 +17150,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x120\n" +
 	"\x05since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
-	"\x05state\x18\b \x01(\tR\x05state\"\x9b\x03\n" +
+	"\x05state\x18\b \x01(\tR\x05state\"\x85\x04\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -17038,7 +17166,10 @@ const file_atoll_proto_rawDesc = "" +
 	"\rpending_bytes\x18\v \x01(\x03R\fpendingBytes\x12\x1a\n" +
 	"\bdiverged\x18\f \x01(\bR\bdiverged\x12\x14\n" +
 	"\x05error\x18\r \x01(\tR\x05error\x12\x12\n" +
-	"\x04hint\x18\x0e \x01(\tR\x04hint\"\xee\x01\n" +
+	"\x04hint\x18\x0e \x01(\tR\x04hint\x12,\n" +
+	"\aproblem\x18\xd2\x01 \x01(\v2\x11.atoll.v1.ProblemR\aproblem\x12\x1d\n" +
+	"\tsnapshots\x18\xd3\x01 \x03(\tR\tsnapshots\x12\x1b\n" +
+	"\brevision\x18\xd4\x01 \x01(\tR\brevision\"\xee\x01\n" +
 	"\x13CreateMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
@@ -17116,7 +17247,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12\x16\n" +
 	"\x06newest\x18\x03 \x01(\tR\x06newest\x12.\n" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"\x99\x01\n" +
+	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"o\n" +
+	"\x13ReportMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\tR\brevision\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\"\x16\n" +
+	"\x14ReportMirrorResponse\"\x99\x01\n" +
 	"\x15GetMirrorPagesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
@@ -17308,7 +17445,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05Mount\x12\x16.atoll.v1.MountRequest\x1a\x13.atoll.v1.MountInfo\x12>\n" +
 	"\aUnmount\x12\x18.atoll.v1.UnmountRequest\x1a\x19.atoll.v1.UnmountResponse\x12G\n" +
 	"\n" +
-	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xfd\x06\n" +
+	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xcc\a\n" +
 	"\rMirrorService\x12?\n" +
 	"\fCreateMirror\x12\x1d.atoll.v1.CreateMirrorRequest\x1a\x10.atoll.v1.Mirror\x12J\n" +
 	"\vListMirrors\x12\x1c.atoll.v1.ListMirrorsRequest\x1a\x1d.atoll.v1.ListMirrorsResponse\x12?\n" +
@@ -17320,7 +17457,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\fResyncMirror\x12\x1d.atoll.v1.ResyncMirrorRequest\x1a\x1e.atoll.v1.ResyncMirrorResponse\x12M\n" +
 	"\fRemoveMirror\x12\x1d.atoll.v1.RemoveMirrorRequest\x1a\x1e.atoll.v1.RemoveMirrorResponse\x12J\n" +
 	"\vShareMirror\x12\x1c.atoll.v1.ShareMirrorRequest\x1a\x1d.atoll.v1.ShareMirrorResponse\x12S\n" +
-	"\x0eExchangeMirror\x12\x1f.atoll.v1.ExchangeMirrorRequest\x1a .atoll.v1.ExchangeMirrorResponse\x12U\n" +
+	"\x0eExchangeMirror\x12\x1f.atoll.v1.ExchangeMirrorRequest\x1a .atoll.v1.ExchangeMirrorResponse\x12M\n" +
+	"\fReportMirror\x12\x1d.atoll.v1.ReportMirrorRequest\x1a\x1e.atoll.v1.ReportMirrorResponse\x12U\n" +
 	"\x0eGetMirrorPages\x12\x1f.atoll.v1.GetMirrorPagesRequest\x1a .atoll.v1.GetMirrorPagesResponse0\x01\x12G\n" +
 	"\n" +
 	"StepMirror\x12\x1b.atoll.v1.StepMirrorRequest\x1a\x1c.atoll.v1.StepMirrorResponse2\xa7\x04\n" +
@@ -17355,7 +17493,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 250)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 252)
 var file_atoll_proto_goTypes = []any{
 	(*Encryption)(nil),                // 0: atoll.v1.Encryption
 	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
@@ -17583,107 +17721,109 @@ var file_atoll_proto_goTypes = []any{
 	(*MirrorLayout)(nil),              // 223: atoll.v1.MirrorLayout
 	(*ExchangeMirrorRequest)(nil),     // 224: atoll.v1.ExchangeMirrorRequest
 	(*ExchangeMirrorResponse)(nil),    // 225: atoll.v1.ExchangeMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 226: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 227: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 228: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 229: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 230: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 231: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 232: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 233: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 234: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 235: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 236: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 237: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 238: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 239: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 240: atoll.v1.AddNodeResponse
-	nil,                               // 241: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 242: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 243: atoll.v1.Version.PropertiesEntry
-	nil,                               // 244: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 245: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 246: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 247: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 248: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 249: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 250: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 251: google.protobuf.Duration
+	(*ReportMirrorRequest)(nil),       // 226: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),      // 227: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 228: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 229: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 230: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 231: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 232: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 233: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 234: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 235: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 236: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 237: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 238: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 239: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 240: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 241: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 242: atoll.v1.AddNodeResponse
+	nil,                               // 243: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 244: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 245: atoll.v1.Version.PropertiesEntry
+	nil,                               // 246: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 247: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 248: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 249: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 250: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 251: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 252: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 253: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	250, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	252, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	12,  // 7: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
 	165, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	251, // 10: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	250, // 11: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	250, // 12: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	253, // 10: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	252, // 11: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	252, // 12: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	19,  // 13: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	251, // 14: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	250, // 15: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	253, // 14: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	252, // 15: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	20,  // 16: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	25,  // 17: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	251, // 18: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	253, // 18: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	30,  // 19: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	251, // 20: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	250, // 21: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	253, // 20: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	252, // 21: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	37,  // 22: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	52,  // 23: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	48,  // 24: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	250, // 25: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	250, // 26: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	251, // 27: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	250, // 28: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	250, // 29: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	252, // 25: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	252, // 26: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	253, // 27: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	252, // 28: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	252, // 29: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	56,  // 30: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	250, // 31: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	250, // 32: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	250, // 33: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	250, // 34: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	250, // 35: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	252, // 31: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	252, // 32: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	252, // 33: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	252, // 34: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	252, // 35: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	65,  // 36: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	67,  // 37: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	66,  // 38: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	251, // 39: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	251, // 40: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	250, // 41: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	241, // 42: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	253, // 39: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	253, // 40: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	252, // 41: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	243, // 42: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
 	136, // 43: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	250, // 44: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	252, // 44: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	69,  // 45: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
 	164, // 46: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	250, // 47: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	252, // 47: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	69,  // 48: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	69,  // 49: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	242, // 50: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	244, // 50: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
 	136, // 51: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
 	68,  // 52: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	68,  // 53: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	250, // 54: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	250, // 55: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	243, // 56: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	244, // 57: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	252, // 54: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	252, // 55: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	245, // 56: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	246, // 57: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	94,  // 58: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	95,  // 59: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	94,  // 60: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
 	94,  // 61: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 62: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 63: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	245, // 64: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	247, // 64: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	112, // 65: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
 	116, // 66: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
 	115, // 67: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	246, // 68: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	250, // 69: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	247, // 70: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	248, // 68: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	252, // 69: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	249, // 70: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
 	126, // 71: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	248, // 72: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	250, // 72: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
 	137, // 73: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
 	137, // 74: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
 	137, // 75: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
@@ -17691,28 +17831,28 @@ var file_atoll_proto_depIdxs = []int32{
 	137, // 77: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
 	137, // 78: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
 	136, // 79: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	250, // 80: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	250, // 81: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	250, // 82: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	250, // 83: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	252, // 80: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	252, // 81: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	252, // 82: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	252, // 83: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
 	141, // 84: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	250, // 85: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	250, // 86: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	252, // 85: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	252, // 86: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
 	148, // 87: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	251, // 88: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	250, // 89: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	250, // 90: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	250, // 91: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	253, // 88: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	252, // 89: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	252, // 90: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	252, // 91: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
 	167, // 92: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
 	158, // 93: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
 	181, // 94: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	250, // 95: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	250, // 96: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	250, // 97: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	251, // 98: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	252, // 95: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	252, // 96: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	252, // 97: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	253, // 98: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
 	164, // 99: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	250, // 100: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	250, // 101: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	252, // 100: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	252, // 101: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
 	183, // 102: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
 	9,   // 103: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
 	158, // 104: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
@@ -17723,293 +17863,296 @@ var file_atoll_proto_depIdxs = []int32{
 	164, // 109: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
 	166, // 110: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
 	166, // 111: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	251, // 112: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	250, // 113: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	251, // 114: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	253, // 112: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	252, // 113: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	253, // 114: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
 	184, // 115: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	250, // 116: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	251, // 117: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	252, // 116: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	253, // 117: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
 	189, // 118: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	251, // 119: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	250, // 120: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	250, // 121: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	251, // 122: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	253, // 119: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	252, // 120: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	252, // 121: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	253, // 122: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
 	196, // 123: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	250, // 124: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	252, // 124: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
 	197, // 125: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
 	197, // 126: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
 	197, // 127: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
 	197, // 128: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
 	197, // 129: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	250, // 130: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	252, // 130: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
 	12,  // 131: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
 	204, // 132: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
 	207, // 133: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	250, // 134: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	251, // 135: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	250, // 136: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	251, // 137: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	208, // 138: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	251, // 139: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	208, // 140: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	251, // 141: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	222, // 142: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	223, // 143: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	249, // 144: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	251, // 145: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	250, // 146: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	223, // 147: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 148: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	230, // 149: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	250, // 150: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	233, // 151: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	250, // 152: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	233, // 153: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	236, // 154: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	250, // 155: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	236, // 156: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	251, // 157: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 158: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 159: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 160: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 161: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 162: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 163: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 164: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 165: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 166: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 167: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 168: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 169: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 170: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 171: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 172: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 173: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 174: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 175: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 176: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 177: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 178: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 179: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 180: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 181: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 182: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 183: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 184: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 185: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 186: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 187: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 188: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 189: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 190: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 191: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 192: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 193: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 194: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 195: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 196: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 197: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 198: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 199: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 200: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 201: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 202: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 203: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 204: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 205: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 206: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 207: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 208: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 209: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 210: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 211: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 212: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 213: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 214: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 215: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 216: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 217: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 218: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 219: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 220: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 221: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 222: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 223: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 224: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 225: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 226: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 227: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 228: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 229: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 230: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 231: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 232: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 233: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 234: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 235: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	169, // 236: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	170, // 237: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	172, // 238: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	174, // 239: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	175, // 240: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	177, // 241: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	178, // 242: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	179, // 243: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	185, // 244: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	182, // 245: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	186, // 246: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	187, // 247: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	188, // 248: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	190, // 249: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	192, // 250: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	209, // 251: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	210, // 252: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	212, // 253: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	213, // 254: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	214, // 255: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	215, // 256: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	216, // 257: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	218, // 258: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	220, // 259: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	224, // 260: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	226, // 261: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	228, // 262: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	194, // 263: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	198, // 264: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	200, // 265: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	202, // 266: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	205, // 267: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	231, // 268: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	234, // 269: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 270: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 271: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 272: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 273: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	237, // 274: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	239, // 275: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 276: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 277: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 278: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 279: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 280: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 281: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 282: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 283: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 284: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 285: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 286: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 287: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 288: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 289: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 290: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 291: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 292: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 293: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 294: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 295: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 296: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 297: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 298: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 299: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 300: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 301: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 302: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 303: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 304: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 305: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 306: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 307: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 308: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 309: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 310: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 311: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 312: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 313: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 314: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 315: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 316: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 317: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 318: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 319: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 320: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 321: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 322: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 323: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 324: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 325: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 326: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 327: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 328: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 329: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 330: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 331: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 332: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 333: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 334: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 335: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 336: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 337: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 338: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 339: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 340: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 341: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 342: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 343: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 344: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 345: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 346: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 347: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 348: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 349: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 350: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 351: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 352: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 353: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 354: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	171, // 355: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	173, // 356: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 357: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	176, // 358: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 359: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 360: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	180, // 361: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 362: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	181, // 363: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	168, // 364: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 365: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	189, // 366: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	191, // 367: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	193, // 368: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	208, // 369: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	211, // 370: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	208, // 371: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	208, // 372: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	208, // 373: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	208, // 374: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	217, // 375: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	219, // 376: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	221, // 377: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	225, // 378: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	227, // 379: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	229, // 380: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	195, // 381: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	199, // 382: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	201, // 383: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	203, // 384: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	206, // 385: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	232, // 386: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	235, // 387: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 388: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 389: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 390: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 391: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	238, // 392: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	240, // 393: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	276, // [276:394] is the sub-list for method output_type
-	158, // [158:276] is the sub-list for method input_type
-	158, // [158:158] is the sub-list for extension type_name
-	158, // [158:158] is the sub-list for extension extendee
-	0,   // [0:158] is the sub-list for field type_name
+	252, // 134: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	253, // 135: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	252, // 136: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	12,  // 137: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	253, // 138: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	208, // 139: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	253, // 140: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	208, // 141: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	253, // 142: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	222, // 143: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	223, // 144: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	251, // 145: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	253, // 146: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	252, // 147: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	223, // 148: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 149: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	232, // 150: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	252, // 151: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	235, // 152: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	252, // 153: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	235, // 154: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	238, // 155: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	252, // 156: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	238, // 157: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	253, // 158: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 159: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 160: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 161: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 162: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 163: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 164: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 165: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 166: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 167: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 168: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 169: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 170: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 171: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 172: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 173: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 174: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 175: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 176: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 177: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 178: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 179: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 180: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 181: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 182: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 183: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 184: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 185: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 186: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 187: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 188: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 189: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 190: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 191: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 192: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 193: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 194: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 195: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 196: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 197: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 198: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 199: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 200: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 201: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 202: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 203: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 204: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 205: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 206: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 207: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 208: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 209: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 210: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 211: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 212: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 213: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 214: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 215: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 216: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 217: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 218: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 219: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 220: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 221: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 222: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 223: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 224: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 225: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 226: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 227: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 228: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 229: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 230: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 231: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 232: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 233: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 234: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 235: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 236: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	169, // 237: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	170, // 238: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	172, // 239: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	174, // 240: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	175, // 241: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	177, // 242: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	178, // 243: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	179, // 244: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	185, // 245: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	182, // 246: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	186, // 247: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	187, // 248: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	188, // 249: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	190, // 250: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	192, // 251: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	209, // 252: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	210, // 253: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	212, // 254: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	213, // 255: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	214, // 256: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	215, // 257: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	216, // 258: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	218, // 259: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	220, // 260: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	224, // 261: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	226, // 262: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	228, // 263: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	230, // 264: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	194, // 265: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	198, // 266: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	200, // 267: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	202, // 268: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	205, // 269: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	233, // 270: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	236, // 271: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 272: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 273: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 274: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 275: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	239, // 276: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	241, // 277: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 278: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 279: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 280: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 281: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 282: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 283: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 284: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 285: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 286: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 287: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 288: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 289: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 290: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 291: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 292: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 293: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 294: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 295: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 296: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 297: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 298: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 299: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 300: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 301: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 302: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 303: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 304: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 305: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 306: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 307: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 308: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 309: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 310: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 311: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 312: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 313: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 314: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 315: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 316: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 317: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 318: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 319: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 320: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 321: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 322: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 323: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 324: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 325: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 326: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 327: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 328: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 329: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 330: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 331: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 332: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 333: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 334: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 335: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 336: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 337: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 338: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 339: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 340: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 341: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 342: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 343: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 344: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 345: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 346: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 347: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 348: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 349: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 350: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 351: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 352: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 353: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 354: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 355: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 356: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	171, // 357: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	173, // 358: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 359: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	176, // 360: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 361: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 362: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	180, // 363: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 364: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	181, // 365: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	168, // 366: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 367: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	189, // 368: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	191, // 369: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	193, // 370: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	208, // 371: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	211, // 372: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	208, // 373: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	208, // 374: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	208, // 375: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	208, // 376: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	217, // 377: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	219, // 378: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	221, // 379: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	225, // 380: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	227, // 381: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	229, // 382: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	231, // 383: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	195, // 384: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	199, // 385: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	201, // 386: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	203, // 387: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	206, // 388: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	234, // 389: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	237, // 390: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 391: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 392: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 393: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 394: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	240, // 395: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	242, // 396: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	278, // [278:397] is the sub-list for method output_type
+	159, // [159:278] is the sub-list for method input_type
+	159, // [159:159] is the sub-list for extension type_name
+	159, // [159:159] is the sub-list for extension extendee
+	0,   // [0:159] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -18030,7 +18173,7 @@ func file_atoll_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   250,
+			NumMessages:   252,
 			NumExtensions: 0,
 			NumServices:   14,
 		},
