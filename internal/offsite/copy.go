@@ -51,14 +51,20 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	if opts.Metadata, err = json.Marshal(meta); err != nil {
 		return err
 	}
-	result, err := store.Copy(qos.WithPacer(ctx, r.opts.Background), src, opts)
+	var result remote.CopyResult
+	if err = r.noteKnownDamage(ctx, store, j, opts.Medium); err == nil {
+		result, err = store.Copy(qos.WithPacer(ctx, r.opts.Background), src, opts)
+	}
+	if errors.Is(err, atoll.ErrNoSpace) {
+		return r.afterFull(ctx, store, j, err)
+	}
 	if err != nil {
 		return err
 	}
 	j.CopyID, j.Bytes = result.ID, result.Sent
 	r.explain(j, result)
 	stored := describe(result.Copy)
-	_, err = r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) {
+	state, err := r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) {
 		if c.Error = ""; !stored.precedes(c.Last) {
 			c.Last = stored.good()
 		}
@@ -73,6 +79,9 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	r.deleteSuperseded(ctx, rec, j)
 	if j.Scheduled && !awaitsGroup(r.cat.State(), j.RemoteJob) {
 		r.applyRetention(ctx, store, rec, j)
+	}
+	if state.Damage.Copies > 0 || result.Repaired > 0 {
+		r.recordDamage(ctx, store, opts.Medium)
 	}
 	return nil
 }

@@ -17,5 +17,6 @@
 //     that is being restored.
 //   - Retention keeps the newest complete group whole, and a restore takes its media from one group.
 //   - Times never decide between media. A name that may mean several is refused.
-//   - A restored medium refuses clients until it is whole.
+//   - A restored medium refuses clients until it is whole, or until its holes are recorded.
+//   - A copy that finds the store full frees what it has sent.
 package offsite

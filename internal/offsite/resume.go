@@ -31,6 +31,7 @@ func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.Remot
 				j.Remote, j.Name, j.Rate, j.Process = want.Remote, want.Name, want.Rate, primary
 				j.Ended, j.NotBefore, j.Failures = time.Time{}, time.Time{}, 0
 				j.Notes, j.Error, j.ErrorKind, j.Hint = nil, "", "", ""
+				j.AllowHoles, j.Loss = want.AllowHoles, nil
 			}
 			return nil
 		})
