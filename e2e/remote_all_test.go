@@ -168,6 +168,7 @@ func restoreAllVersions(old, fresh *server, store string) {
 		t.Fatal(err)
 	}
 
+	fresh.refuses(2, "holes", "remote", "restore", "vault", "disk", "--versions", "--allow-holes")
 	fresh.atoll("remote", "limit", "vault", "128K") // The last version would take two minutes.
 	task := fresh.remoteTask("restore", "vault", "disk", "--versions", "--detach")
 	eventually(t, "the last version is under way", func() bool { return len(fresh.versions("disk")) >= 2 })

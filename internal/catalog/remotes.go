@@ -25,7 +25,7 @@ const LevelRemotes = 5
 
 // LevelS3Options is the level from which a store can have a profile, a proxy or virtual-host style,
 // and be purged. An older server would ignore these options.
-const LevelS3Options = Level
+const LevelS3Options = 6
 
 // MaxRemotes is how many remotes a cluster can have.
 const MaxRemotes = 64
@@ -64,6 +64,8 @@ type Remote struct {
 	Rate     int64     `json:"rate,omitempty"` // Rate is in bytes a second for each server; 0 is no limit.
 	ReadOnly bool      `json:"readOnly,omitempty"`
 	Created  time.Time `json:"created"`
+
+	Scrub RemoteScrub `json:"scrub,omitzero"`
 }
 
 // IsStore reports whether the remote keeps copies as objects, rather than being a cluster.

@@ -32,7 +32,7 @@ commands are for administrators.`,
 		GroupID: groupVersions,
 	}
 	cmd.AddCommand(a.remoteKeygen(), a.remoteAdd(), a.remoteList(), a.remoteStatus(), a.remoteLimit(), a.remoteRemove(), a.remoteRule(),
-		a.remoteCopy(), a.remoteSchedule(), a.remoteCopies(), a.remoteVerify(), a.remoteRestore(), a.remoteForget(), a.remotePrune())
+		a.remoteCopy(), a.remoteSchedule(), a.remoteCopies(), a.remoteVerify(), a.remoteScrub(), a.remoteRestore(), a.remoteForget(), a.remotePrune())
 	return cmd
 }
 
@@ -275,6 +275,9 @@ func (a *App) printCopyStates(media []*atollv1.CopyState) {
 	}
 	a.Table([]string{"NAME", "REMOTE", "STATE", ">VERSION", ">AGE", ">EVERY", "KEEP"}, rows)
 	for _, c := range media {
+		if c.DamagedCopies > 0 {
+			a.Wrapped("  - ", fmt.Sprintf("%s: %s at %s", c.Medium, plural(int(c.DamagedCopies), "damaged copy", "damaged copies"), c.Remote))
+		}
 		if c.Error != "" {
 			a.Wrapped("  - ", fmt.Sprintf("%s: %s", c.Medium, c.Error))
 		}
@@ -285,6 +288,8 @@ func copyCondition(c *atollv1.CopyState) string {
 	switch {
 	case c.Trashed:
 		return "trashed"
+	case c.Damaged:
+		return "DAMAGED"
 	case c.Overdue:
 		return "OVERDUE"
 	case c.Failed:
@@ -300,6 +305,9 @@ func copyLine(c *atollv1.CopyState) string {
 	text := c.Remote + ": none yet"
 	if c.Time != nil {
 		text = fmt.Sprintf("%s: version %d, %s old", c.Remote, c.Version, client.Ago(c.Time.AsTime()))
+	}
+	if c.Damaged {
+		return text + "; the newest copy is DAMAGED"
 	}
 	if c.Overdue {
 		return text + ", OVERDUE"
@@ -319,6 +327,8 @@ func remoteLine(r *atollv1.RemoteSummary) string {
 	switch c := r.Oldest; {
 	case c == nil:
 		return text
+	case c.Time == nil && c.Damaged:
+		return fmt.Sprintf("%s; %s has no intact copy", text, c.Medium)
 	case c.Time == nil:
 		return fmt.Sprintf("%s; %s has no copy yet", text, c.Medium)
 	default:

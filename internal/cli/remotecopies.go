@@ -152,7 +152,7 @@ To read a copy without a restore, name it NAME@VERSION@REMOTE, as in
 				if r.Omitted > 0 {
 					a.Hint("%d more copies are not listed; name a medium", r.Omitted)
 				}
-				return client.ShowList(&a.App, r, r.Copies, func() { a.printCopies(r.Copies) })
+				return client.ShowList(&a.App, r, r.Copies, func() { a.printStoreContents(q.Remote, r) })
 			})
 		},
 	}
@@ -266,6 +266,7 @@ to resume.`,
 	f.BoolVar(&q.Versions, "versions", false, "also restore each medium's earlier copies, as versions")
 	f.StringVar(&q.Cluster, "from", "", "take only this cluster's copies: the first part of their SOURCE")
 	f.StringVar(&q.NewName, "as", "", "restore under this name")
+	f.BoolVar(&q.AllowHoles, "allow-holes", false, "restore what is intact of a damaged copy; list the rest, and exit with 10")
 	f.StringVar(&at, "at", "", "ignore copies after this time, or of less than this age, such as 36h")
 	f.StringVar(&q.Redundancy, "redundancy", "", "replicas=N or ec=K+M; default: as the original")
 	taskFlags(cmd, &q.Rate)
@@ -342,6 +343,7 @@ func (a *App) previewForget(cmd *cobra.Command, q *atollv1.PruneRemoteRequest) (
 }
 
 func (a *App) remotePrune() *cobra.Command {
+	var unfinished bool
 	var purgeAfter string
 	cmd := &cobra.Command{
 		Use:   "prune REMOTE",
@@ -356,7 +358,7 @@ remove what has been deleted for that long. Locked objects stay.`,
 		Args:              exactArgs(1, "a remote"),
 		ValidArgsFunction: a.completeRemote(false),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			q := &atollv1.PruneRemoteRequest{Remote: args[0]}
+			q := &atollv1.PruneRemoteRequest{Remote: args[0], Unfinished: unfinished}
 			if purgeAfter != "" {
 				age, err := atoll.ParseDuration(purgeAfter)
 				if err != nil {
@@ -370,6 +372,7 @@ remove what has been deleted for that long. Locked objects stay.`,
 		},
 	}
 	cmd.Flags().StringVar(&purgeAfter, "purge-after", "", "purge objects that were deleted this long ago, such as 30d")
+	cmd.Flags().BoolVar(&unfinished, "unfinished", false, "delete unfinished copies now, not after a day; other clusters' start over")
 	taskFlags(cmd, nil)
 	return cmd
 }

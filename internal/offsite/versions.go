@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -163,6 +162,9 @@ func (v *versionRestore) restoreVersion(ctx context.Context, c Copy) error {
 	if v.base.Number != 0 && lostCopy(err) { // The store may have lost only the base's copy.
 		err = v.write(ctx, c, medium.Version{})
 	}
+	if remote.FoundDamage(err) {
+		v.recordDamage(ctx, v.store, c.Medium, c.ID)
+	}
 	return err
 }
 
@@ -208,7 +210,7 @@ func (v *versionRestore) savePosition(ctx context.Context, position string) erro
 
 // commit makes the version of a copy. The job's own copy also completes the medium.
 func (v *versionRestore) commit(ctx context.Context, c Copy, pages *ingest.PageWriter) error {
-	opts := volume.BackupOptions{Memo: restoredMemo(c, v.job.Remote), Props: map[string]string{propCopy: c.ID}}
+	opts := volume.BackupOptions{Memo: restoreMemo(c, v.job.Remote), Props: map[string]string{propCopy: c.ID}}
 	if !v.names[c.Meta.VersionName] {
 		opts.Name = c.Meta.VersionName
 	}
@@ -221,8 +223,4 @@ func (v *versionRestore) commit(ctx context.Context, c Copy, pages *ingest.PageW
 		v.base = version
 	}
 	return err
-}
-
-func restoredMemo(c Copy, remote string) string {
-	return fmt.Sprintf("%s of %s from remote %s", c.Label(), c.Time.UTC().Format(time.RFC3339), remote)
 }

@@ -171,11 +171,13 @@ func storeAt(st *catalog.State, address string) string {
 	return ""
 }
 
-// checkVersionsRestore refuses earlier versions while an older server could take over the job, and drop them.
+// checkVersionsRestore refuses a restore of earlier versions that a job could not carry out.
 func (b *Backend) checkVersionsRestore(q *atollv1.RestoreFromRemoteRequest) error {
-	if level := b.cat.State().Cluster.Level; q.Versions && level < catalog.LevelRules {
-		return api.WithHint(fmt.Errorf("restoring all versions needs format level %d, and the cluster has %d: %w", catalog.LevelRules, level, atoll.ErrVersion),
-			"upgrade all servers first")
+	switch {
+	case !q.Versions:
+		return nil
+	case q.AllowHoles:
+		return fmt.Errorf("a restore with holes cannot include earlier versions: %w", atoll.ErrInvalid)
 	}
-	return nil
+	return b.requireLevelRules("a restore of earlier versions")
 }

@@ -21,7 +21,9 @@ func (b *Backend) resumeRestore(ctx context.Context, q *atollv1.RestoreFromRemot
 			return false, err
 		}
 	}
-	j, err := offsite.ResumeRestore(ctx, b.cat, catalog.RemoteJob{Remote: q.Remote, Medium: id, Name: rec.Name, CopyID: c.ID, Rate: q.Rate, Versions: q.Versions})
+	j, err := offsite.ResumeRestore(ctx, b.cat, catalog.RemoteJob{
+		Remote: q.Remote, Medium: id, Name: rec.Name, CopyID: c.ID, Rate: q.Rate, AllowHoles: q.AllowHoles, Versions: q.Versions,
+	})
 	if err != nil {
 		return false, unlessMissing(err)
 	}

@@ -10516,6 +10516,7 @@ type Remote struct {
 	CredentialsFile string                 `protobuf:"bytes,5,opt,name=credentials_file,json=credentialsFile,proto3" json:"credentials_file,omitempty"` // empty for S3: the servers' environment
 	KeyFile         string                 `protobuf:"bytes,6,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`
 	CaFile          string                 `protobuf:"bytes,7,opt,name=ca_file,json=caFile,proto3" json:"ca_file,omitempty"`
+	Scrub           *RemoteScrub           `protobuf:"bytes,250,opt,name=scrub,proto3" json:"scrub,omitempty"`                       // of a store; only in ListRemotes
 	Unencrypted     bool                   `protobuf:"varint,8,opt,name=unencrypted,proto3" json:"unencrypted,omitempty"`            // a store without a key
 	Rate            int64                  `protobuf:"varint,9,opt,name=rate,proto3" json:"rate,omitempty"`                          // bytes a second for each server; 0: no limit
 	ReadOnly        bool                   `protobuf:"varint,10,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // only list, verify and restore
@@ -10608,6 +10609,13 @@ func (x *Remote) GetCaFile() string {
 	return ""
 }
 
+func (x *Remote) GetScrub() *RemoteScrub {
+	if x != nil {
+		return x.Scrub
+	}
+	return nil
+}
+
 func (x *Remote) GetUnencrypted() bool {
 	if x != nil {
 		return x.Unencrypted
@@ -10683,10 +10691,12 @@ type CopyState struct {
 	Interval      *durationpb.Duration   `protobuf:"bytes,7,opt,name=interval,proto3" json:"interval,omitempty"` // how often a copy is expected; absent: by command only
 	Keep          string                 `protobuf:"bytes,8,opt,name=keep,proto3" json:"keep,omitempty"`         // the retention in a store, written as a schedule
 	Overdue       bool                   `protobuf:"varint,9,opt,name=overdue,proto3" json:"overdue,omitempty"`
-	Failed        bool                   `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`   // the last attempt did
-	Error         string                 `protobuf:"bytes,11,opt,name=error,proto3" json:"error,omitempty"`      // why; only in ListRemotes
-	Trashed       bool                   `protobuf:"varint,12,opt,name=trashed,proto3" json:"trashed,omitempty"` // the medium is in the trash
-	Rule          string                 `protobuf:"bytes,230,opt,name=rule,proto3" json:"rule,omitempty"`       // that copies the medium
+	Damaged       bool                   `protobuf:"varint,250,opt,name=damaged,proto3" json:"damaged,omitempty"`                                  // the newest copy is known to be damaged
+	DamagedCopies int32                  `protobuf:"varint,251,opt,name=damaged_copies,json=damagedCopies,proto3" json:"damaged_copies,omitempty"` // how many copies are
+	Failed        bool                   `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`                                     // the last attempt did
+	Error         string                 `protobuf:"bytes,11,opt,name=error,proto3" json:"error,omitempty"`                                        // why; only in ListRemotes
+	Trashed       bool                   `protobuf:"varint,12,opt,name=trashed,proto3" json:"trashed,omitempty"`                                   // the medium is in the trash
+	Rule          string                 `protobuf:"bytes,230,opt,name=rule,proto3" json:"rule,omitempty"`                                         // that copies the medium
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10782,6 +10792,20 @@ func (x *CopyState) GetOverdue() bool {
 		return x.Overdue
 	}
 	return false
+}
+
+func (x *CopyState) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+func (x *CopyState) GetDamagedCopies() int32 {
+	if x != nil {
+		return x.DamagedCopies
+	}
+	return 0
 }
 
 func (x *CopyState) GetFailed() bool {
@@ -11070,6 +11094,7 @@ type RemoteWork struct {
 	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	CopyId        string                 `protobuf:"bytes,4,opt,name=copy_id,json=copyId,proto3" json:"copy_id,omitempty"`
 	Bytes         int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"` // sent, received or freed
+	Loss          *RestoreLoss           `protobuf:"bytes,250,opt,name=loss,proto3" json:"loss,omitempty"`  // set if a restore has left holes
 	Notes         []string               `protobuf:"bytes,6,rep,name=notes,proto3" json:"notes,omitempty"`
 	Failure       *ErrorDetail           `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"` // the kind of Task.error. A running task with an error is retried.
 	unknownFields protoimpl.UnknownFields
@@ -11139,6 +11164,13 @@ func (x *RemoteWork) GetBytes() int64 {
 		return x.Bytes
 	}
 	return 0
+}
+
+func (x *RemoteWork) GetLoss() *RestoreLoss {
+	if x != nil {
+		return x.Loss
+	}
+	return nil
 }
 
 func (x *RemoteWork) GetNotes() []string {
@@ -12400,8 +12432,9 @@ func (x *ListCopiesRequest) GetName() string {
 
 type ListCopiesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Copies        []*Copy                `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"`    // by current name and source, then the oldest first
-	Omitted       int32                  `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"` // beyond the first 100,000
+	Copies        []*Copy                `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"`           // by current name and source, then the oldest first
+	Omitted       int32                  `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"`        // beyond the first 100,000
+	Unfinished    []*Copy                `protobuf:"bytes,250,rep,name=unfinished,proto3" json:"unfinished,omitempty"` // running or interrupted; sent_bytes is the space that each holds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12450,6 +12483,303 @@ func (x *ListCopiesResponse) GetOmitted() int32 {
 	return 0
 }
 
+func (x *ListCopiesResponse) GetUnfinished() []*Copy {
+	if x != nil {
+		return x.Unfinished
+	}
+	return nil
+}
+
+// RemoteScrub is the schedule on which a store is verified, and the last result.
+type RemoteScrub struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Off           bool                   `protobuf:"varint,1,opt,name=off,proto3" json:"off,omitempty"`
+	Interval      *durationpb.Duration   `protobuf:"bytes,2,opt,name=interval,proto3" json:"interval,omitempty"`
+	Percent       int32                  `protobuf:"varint,3,opt,name=percent,proto3" json:"percent,omitempty"`  // the share of the data that each scrub downloads
+	Verified      *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=verified,proto3" json:"verified,omitempty"` // when the last verification of the whole store ended
+	Error         string                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`       // why that failed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteScrub) Reset() {
+	*x = RemoteScrub{}
+	mi := &file_atoll_proto_msgTypes[191]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteScrub) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteScrub) ProtoMessage() {}
+
+func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[191]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteScrub.ProtoReflect.Descriptor instead.
+func (*RemoteScrub) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{191}
+}
+
+func (x *RemoteScrub) GetOff() bool {
+	if x != nil {
+		return x.Off
+	}
+	return false
+}
+
+func (x *RemoteScrub) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *RemoteScrub) GetPercent() int32 {
+	if x != nil {
+		return x.Percent
+	}
+	return 0
+}
+
+func (x *RemoteScrub) GetVerified() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Verified
+	}
+	return nil
+}
+
+func (x *RemoteScrub) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+type SetRemoteScrubRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Off           bool                   `protobuf:"varint,2,opt,name=off,proto3" json:"off,omitempty"`
+	Interval      *durationpb.Duration   `protobuf:"bytes,3,opt,name=interval,proto3" json:"interval,omitempty"`      // absent: unchanged
+	Percent       *int32                 `protobuf:"varint,4,opt,name=percent,proto3,oneof" json:"percent,omitempty"` // absent: unchanged
+	Now           bool                   `protobuf:"varint,5,opt,name=now,proto3" json:"now,omitempty"`               // start the next scrub now
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteScrubRequest) Reset() {
+	*x = SetRemoteScrubRequest{}
+	mi := &file_atoll_proto_msgTypes[192]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteScrubRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteScrubRequest) ProtoMessage() {}
+
+func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[192]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteScrubRequest.ProtoReflect.Descriptor instead.
+func (*SetRemoteScrubRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{192}
+}
+
+func (x *SetRemoteScrubRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetRemoteScrubRequest) GetOff() bool {
+	if x != nil {
+		return x.Off
+	}
+	return false
+}
+
+func (x *SetRemoteScrubRequest) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *SetRemoteScrubRequest) GetPercent() int32 {
+	if x != nil && x.Percent != nil {
+		return *x.Percent
+	}
+	return 0
+}
+
+func (x *SetRemoteScrubRequest) GetNow() bool {
+	if x != nil {
+		return x.Now
+	}
+	return false
+}
+
+// RestoreLoss says what a medium lacks that was restored from a damaged copy.
+type RestoreLoss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bytes         int64                  `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Ranges        []*LostRange           `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`                            // in the medium's volume; they read as zeros
+	Files         []string               `protobuf:"bytes,3,rep,name=files,proto3" json:"files,omitempty"`                              // the paths that have data in those ranges
+	MoreRanges    bool                   `protobuf:"varint,4,opt,name=more_ranges,json=moreRanges,proto3" json:"more_ranges,omitempty"` // the list of ranges is incomplete
+	MoreFiles     bool                   `protobuf:"varint,5,opt,name=more_files,json=moreFiles,proto3" json:"more_files,omitempty"`    // the list of files may be incomplete
+	Index         bool                   `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`                             // the index of a file system or database has holes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreLoss) Reset() {
+	*x = RestoreLoss{}
+	mi := &file_atoll_proto_msgTypes[193]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreLoss) ProtoMessage() {}
+
+func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[193]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreLoss.ProtoReflect.Descriptor instead.
+func (*RestoreLoss) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{193}
+}
+
+func (x *RestoreLoss) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *RestoreLoss) GetRanges() []*LostRange {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+func (x *RestoreLoss) GetFiles() []string {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *RestoreLoss) GetMoreRanges() bool {
+	if x != nil {
+		return x.MoreRanges
+	}
+	return false
+}
+
+func (x *RestoreLoss) GetMoreFiles() bool {
+	if x != nil {
+		return x.MoreFiles
+	}
+	return false
+}
+
+func (x *RestoreLoss) GetIndex() bool {
+	if x != nil {
+		return x.Index
+	}
+	return false
+}
+
+type LostRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Offset        int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length        int64                  `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LostRange) Reset() {
+	*x = LostRange{}
+	mi := &file_atoll_proto_msgTypes[194]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LostRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LostRange) ProtoMessage() {}
+
+func (x *LostRange) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[194]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LostRange.ProtoReflect.Descriptor instead.
+func (*LostRange) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{194}
+}
+
+func (x *LostRange) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *LostRange) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
 type VerifyRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
@@ -12462,7 +12792,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12474,7 +12804,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12487,7 +12817,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -12521,11 +12851,12 @@ func (x *VerifyRemoteRequest) GetRate() int64 {
 type RestoreFromRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
-	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                  // NAME for its newest copy, NAME@VERSION or an id
-	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`                       // instead: every name that is free here
-	NewName       string                 `protobuf:"bytes,4,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"` // for a single copy
-	At            *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`                          // ignore versions that were made later
-	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"`          // empty: as the original's
+	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                              // NAME for its newest copy, NAME@VERSION or an id
+	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`                                   // instead: every name that is free here
+	NewName       string                 `protobuf:"bytes,4,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`             // for a single copy
+	AllowHoles    bool                   `protobuf:"varint,250,opt,name=allow_holes,json=allowHoles,proto3" json:"allow_holes,omitempty"` // restore what is intact of damaged copies; see RemoteWork.loss
+	At            *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`                                      // ignore versions that were made later
+	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"`                      // empty: as the original's
 	Rate          int64                  `protobuf:"varint,7,opt,name=rate,proto3" json:"rate,omitempty"`
 	Cluster       string                 `protobuf:"bytes,8,opt,name=cluster,proto3" json:"cluster,omitempty"`                         // take only copies from the cluster whose id begins with this
 	Versions      bool                   `protobuf:"varint,240,opt,name=versions,proto3" json:"versions,omitempty"`                    // also restore each medium's earlier copies, as its versions
@@ -12536,7 +12867,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12548,7 +12879,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12561,7 +12892,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -12590,6 +12921,13 @@ func (x *RestoreFromRemoteRequest) GetNewName() string {
 		return x.NewName
 	}
 	return ""
+}
+
+func (x *RestoreFromRemoteRequest) GetAllowHoles() bool {
+	if x != nil {
+		return x.AllowHoles
+	}
+	return false
 }
 
 func (x *RestoreFromRemoteRequest) GetAt() *timestamppb.Timestamp {
@@ -12638,6 +12976,7 @@ type PruneRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
 	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                             // NAME for all its copies, NAME@VERSION or an id
+	Unfinished    bool                   `protobuf:"varint,250,opt,name=unfinished,proto3" json:"unfinished,omitempty"`                  // also delete the unfinished copies that no task here continues
 	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`              // only list them, in notes
 	PurgeAfter    *durationpb.Duration   `protobuf:"bytes,200,opt,name=purge_after,json=purgeAfter,proto3" json:"purge_after,omitempty"` // permanently remove from a versioned bucket what has been deleted for so long
 	unknownFields protoimpl.UnknownFields
@@ -12646,7 +12985,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12658,7 +12997,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12671,7 +13010,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -12686,6 +13025,13 @@ func (x *PruneRemoteRequest) GetCopies() []string {
 		return x.Copies
 	}
 	return nil
+}
+
+func (x *PruneRemoteRequest) GetUnfinished() bool {
+	if x != nil {
+		return x.Unfinished
+	}
+	return false
 }
 
 func (x *PruneRemoteRequest) GetDryRun() bool {
@@ -12718,7 +13064,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12730,7 +13076,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12743,7 +13089,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *MountRequest) GetName() string {
@@ -12801,7 +13147,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12813,7 +13159,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12826,7 +13172,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *MountInfo) GetName() string {
@@ -12874,7 +13220,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12886,7 +13232,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12899,7 +13245,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -12924,7 +13270,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12936,7 +13282,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12949,7 +13295,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 type ListMountsRequest struct {
@@ -12960,7 +13306,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12972,7 +13318,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12985,7 +13331,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 type ListMountsResponse struct {
@@ -12997,7 +13343,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13009,7 +13355,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13022,7 +13368,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -13041,7 +13387,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13053,7 +13399,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13066,7 +13412,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -13088,7 +13434,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13100,7 +13446,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13113,7 +13459,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -13164,7 +13510,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13176,7 +13522,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13189,7 +13535,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -13286,7 +13632,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13298,7 +13644,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13311,7 +13657,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -13337,7 +13683,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13349,7 +13695,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13362,7 +13708,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -13381,7 +13727,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13393,7 +13739,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13406,7 +13752,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -13424,7 +13770,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13436,7 +13782,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13449,7 +13795,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -13469,7 +13815,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13481,7 +13827,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13494,7 +13840,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -13562,7 +13908,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13574,7 +13920,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13587,7 +13933,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -13613,7 +13959,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13625,7 +13971,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13638,7 +13984,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -13703,7 +14049,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13715,7 +14061,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13728,7 +14074,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -13817,7 +14163,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13829,7 +14175,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13842,7 +14188,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -13863,7 +14209,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13875,7 +14221,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13888,7 +14234,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -13928,7 +14274,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13940,7 +14286,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13953,7 +14299,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *Client) GetProtocol() string {
@@ -14037,7 +14383,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14049,7 +14395,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14062,7 +14408,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *Mirror) GetName() string {
@@ -14199,7 +14545,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14211,7 +14557,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14224,7 +14570,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -14285,7 +14631,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14297,7 +14643,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14310,7 +14656,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -14329,7 +14675,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14341,7 +14687,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14354,7 +14700,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -14374,7 +14720,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14386,7 +14732,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14399,7 +14745,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -14427,7 +14773,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14439,7 +14785,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14452,7 +14798,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -14486,7 +14832,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14498,7 +14844,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14511,7 +14857,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -14537,7 +14883,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14549,7 +14895,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14562,7 +14908,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -14581,7 +14927,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14593,7 +14939,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14606,7 +14952,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -14626,7 +14972,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14638,7 +14984,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14651,7 +14997,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -14678,7 +15024,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14690,7 +15036,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14703,7 +15049,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -14729,7 +15075,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14741,7 +15087,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14754,7 +15100,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -14776,7 +15122,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14788,7 +15134,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14801,7 +15147,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -14842,7 +15188,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14854,7 +15200,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14867,7 +15213,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -14899,7 +15245,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14911,7 +15257,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14924,7 +15270,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -14990,7 +15336,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15002,7 +15348,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15015,7 +15361,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -15067,7 +15413,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15079,7 +15425,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15092,7 +15438,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -15150,7 +15496,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15162,7 +15508,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15175,7 +15521,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -15225,7 +15571,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15237,7 +15583,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15250,7 +15596,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -15289,7 +15635,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15301,7 +15647,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15314,7 +15660,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 type GetMirrorPagesRequest struct {
@@ -15331,7 +15677,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15343,7 +15689,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15356,7 +15702,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -15414,7 +15760,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15426,7 +15772,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15439,7 +15785,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -15484,7 +15830,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15496,7 +15842,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15509,7 +15855,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -15563,7 +15909,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15575,7 +15921,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15588,7 +15934,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -15609,7 +15955,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15621,7 +15967,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15634,7 +15980,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -15672,7 +16018,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15684,7 +16030,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15697,7 +16043,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -15755,7 +16101,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15767,7 +16113,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15780,7 +16126,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -15817,7 +16163,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15829,7 +16175,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15842,7 +16188,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *Key) GetKey() []byte {
@@ -15893,7 +16239,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15905,7 +16251,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15918,7 +16264,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -15968,7 +16314,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15980,7 +16326,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15993,7 +16339,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -16040,7 +16386,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16052,7 +16398,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16065,7 +16411,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -16128,7 +16474,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16140,7 +16486,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16153,7 +16499,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -16186,7 +16532,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16198,7 +16544,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16211,7 +16557,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -16229,7 +16575,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16241,7 +16587,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16254,7 +16600,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 type AddNodeResponse struct {
@@ -16267,7 +16613,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16279,7 +16625,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16292,7 +16638,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -17192,7 +17538,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eGetTaskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"#\n" +
 	"\x11CancelTaskRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xd6\x03\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x84\x04\n" +
 	"\x06Remote\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -17200,7 +17546,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06region\x18\x04 \x01(\tR\x06region\x12)\n" +
 	"\x10credentials_file\x18\x05 \x01(\tR\x0fcredentialsFile\x12\x19\n" +
 	"\bkey_file\x18\x06 \x01(\tR\akeyFile\x12\x17\n" +
-	"\aca_file\x18\a \x01(\tR\x06caFile\x12 \n" +
+	"\aca_file\x18\a \x01(\tR\x06caFile\x12,\n" +
+	"\x05scrub\x18\xfa\x01 \x01(\v2\x15.atoll.v1.RemoteScrubR\x05scrub\x12 \n" +
 	"\vunencrypted\x18\b \x01(\bR\vunencrypted\x12\x12\n" +
 	"\x04rate\x18\t \x01(\x03R\x04rate\x12\x1b\n" +
 	"\tread_only\x18\n" +
@@ -17210,7 +17557,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05proxy\x18\xc9\x01 \x01(\tR\x05proxy\x12\"\n" +
 	"\fvirtual_host\x18\xca\x01 \x01(\bR\vvirtualHost\x12\x15\n" +
 	"\x05store\x18\xcb\x01 \x01(\tR\x05store\x12\x1d\n" +
-	"\tversioned\x18\xcc\x01 \x01(\bR\tversioned\"\x93\x03\n" +
+	"\tversioned\x18\xcc\x01 \x01(\bR\tversioned\"\xd6\x03\n" +
 	"\tCopyState\x12\x16\n" +
 	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -17220,7 +17567,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\bfinished\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\bfinished\x125\n" +
 	"\binterval\x18\a \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x12\n" +
 	"\x04keep\x18\b \x01(\tR\x04keep\x12\x18\n" +
-	"\aoverdue\x18\t \x01(\bR\aoverdue\x12\x16\n" +
+	"\aoverdue\x18\t \x01(\bR\aoverdue\x12\x19\n" +
+	"\adamaged\x18\xfa\x01 \x01(\bR\adamaged\x12&\n" +
+	"\x0edamaged_copies\x18\xfb\x01 \x01(\x05R\rdamagedCopies\x12\x16\n" +
 	"\x06failed\x18\n" +
 	" \x01(\bR\x06failed\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x18\n" +
@@ -17253,14 +17602,15 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06source\x18\x0f \x01(\tR\x06source\x12\x14\n" +
 	"\x05group\x18\x10 \x01(\tR\x05group\x12!\n" +
 	"\fcurrent_name\x18\x11 \x01(\tR\vcurrentName\x12%\n" +
-	"\x0emedium_deleted\x18\x12 \x01(\bR\rmediumDeleted\"\xcc\x01\n" +
+	"\x0emedium_deleted\x18\x12 \x01(\bR\rmediumDeleted\"\xf8\x01\n" +
 	"\n" +
 	"RemoteWork\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06medium\x18\x02 \x01(\tR\x06medium\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x17\n" +
 	"\acopy_id\x18\x04 \x01(\tR\x06copyId\x12\x14\n" +
-	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12*\n" +
+	"\x04loss\x18\xfa\x01 \x01(\v2\x15.atoll.v1.RestoreLossR\x04loss\x12\x14\n" +
 	"\x05notes\x18\x06 \x03(\tR\x05notes\x12/\n" +
 	"\afailure\x18\a \x01(\v2\x15.atoll.v1.ErrorDetailR\afailure\"\xbc\x01\n" +
 	"\vRemoteTasks\x12$\n" +
@@ -17342,20 +17692,51 @@ const file_atoll_proto_rawDesc = "" +
 	"\vunprotected\x18\x02 \x01(\v2\x1a.atoll.v1.UnprotectedMediaR\vunprotected\"?\n" +
 	"\x11ListCopiesRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"V\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\x87\x01\n" +
 	"\x12ListCopiesResponse\x12&\n" +
 	"\x06copies\x18\x01 \x03(\v2\x0e.atoll.v1.CopyR\x06copies\x12\x18\n" +
-	"\aomitted\x18\x02 \x01(\x05R\aomitted\"i\n" +
+	"\aomitted\x18\x02 \x01(\x05R\aomitted\x12/\n" +
+	"\n" +
+	"unfinished\x18\xfa\x01 \x03(\v2\x0e.atoll.v1.CopyR\n" +
+	"unfinished\"\xbe\x01\n" +
+	"\vRemoteScrub\x12\x10\n" +
+	"\x03off\x18\x01 \x01(\bR\x03off\x125\n" +
+	"\binterval\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x18\n" +
+	"\apercent\x18\x03 \x01(\x05R\apercent\x126\n" +
+	"\bverified\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bverified\x12\x14\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\"\xb1\x01\n" +
+	"\x15SetRemoteScrubRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03off\x18\x02 \x01(\bR\x03off\x125\n" +
+	"\binterval\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x1d\n" +
+	"\apercent\x18\x04 \x01(\x05H\x00R\apercent\x88\x01\x01\x12\x10\n" +
+	"\x03now\x18\x05 \x01(\bR\x03nowB\n" +
+	"\n" +
+	"\b_percent\"\xbc\x01\n" +
+	"\vRestoreLoss\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12+\n" +
+	"\x06ranges\x18\x02 \x03(\v2\x13.atoll.v1.LostRangeR\x06ranges\x12\x14\n" +
+	"\x05files\x18\x03 \x03(\tR\x05files\x12\x1f\n" +
+	"\vmore_ranges\x18\x04 \x01(\bR\n" +
+	"moreRanges\x12\x1d\n" +
+	"\n" +
+	"more_files\x18\x05 \x01(\bR\tmoreFiles\x12\x14\n" +
+	"\x05index\x18\x06 \x01(\bR\x05index\";\n" +
+	"\tLostRange\x12\x16\n" +
+	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
+	"\x06length\x18\x02 \x01(\x03R\x06length\"i\n" +
 	"\x13VerifyRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04copy\x18\x02 \x01(\tR\x04copy\x12\x12\n" +
 	"\x04read\x18\x03 \x01(\bR\x04read\x12\x12\n" +
-	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xae\x02\n" +
+	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xd0\x02\n" +
 	"\x18RestoreFromRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x10\n" +
 	"\x03all\x18\x03 \x01(\bR\x03all\x12\x19\n" +
-	"\bnew_name\x18\x04 \x01(\tR\anewName\x12*\n" +
+	"\bnew_name\x18\x04 \x01(\tR\anewName\x12 \n" +
+	"\vallow_holes\x18\xfa\x01 \x01(\bR\n" +
+	"allowHoles\x12*\n" +
 	"\x02at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1e\n" +
 	"\n" +
 	"redundancy\x18\x06 \x01(\tR\n" +
@@ -17364,10 +17745,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\acluster\x18\b \x01(\tR\acluster\x12\x1b\n" +
 	"\bversions\x18\xf0\x01 \x01(\bR\bversions\x12\x1e\n" +
 	"\n" +
-	"media_only\x18\xf1\x01 \x01(\bR\tmediaOnly\"\x9a\x01\n" +
+	"media_only\x18\xf1\x01 \x01(\bR\tmediaOnly\"\xbb\x01\n" +
 	"\x12PruneRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
-	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x17\n" +
+	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x1f\n" +
+	"\n" +
+	"unfinished\x18\xfa\x01 \x01(\bR\n" +
+	"unfinished\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12;\n" +
 	"\vpurge_after\x18\xc8\x01 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"purgeAfter\"\x95\x01\n" +
@@ -17753,7 +18137,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\tListTasks\x12\x1a.atoll.v1.ListTasksRequest\x1a\x1b.atoll.v1.ListTasksResponse\x123\n" +
 	"\aGetTask\x12\x18.atoll.v1.GetTaskRequest\x1a\x0e.atoll.v1.Task\x129\n" +
 	"\n" +
-	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xfd\b\n" +
+	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xc7\t\n" +
 	"\rRemoteService\x129\n" +
 	"\tAddRemote\x12\x1a.atoll.v1.AddRemoteRequest\x1a\x10.atoll.v1.Remote\x12J\n" +
 	"\vCheckRemote\x12\x1c.atoll.v1.CheckRemoteRequest\x1a\x1d.atoll.v1.CheckRemoteResponse\x12J\n" +
@@ -17768,7 +18152,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0fListRemoteRules\x12 .atoll.v1.ListRemoteRulesRequest\x1a!.atoll.v1.ListRemoteRulesResponse\x12G\n" +
 	"\n" +
 	"ListCopies\x12\x1b.atoll.v1.ListCopiesRequest\x1a\x1c.atoll.v1.ListCopiesResponse\x12D\n" +
-	"\fVerifyRemote\x12\x1d.atoll.v1.VerifyRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12N\n" +
+	"\fVerifyRemote\x12\x1d.atoll.v1.VerifyRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12H\n" +
+	"\x0eSetRemoteScrub\x12\x1f.atoll.v1.SetRemoteScrubRequest\x1a\x15.atoll.v1.RemoteScrub\x12N\n" +
 	"\x11RestoreFromRemote\x12\".atoll.v1.RestoreFromRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12B\n" +
 	"\vPruneRemote\x12\x1c.atoll.v1.PruneRemoteRequest\x1a\x15.atoll.v1.RemoteTasks2\xcd\x01\n" +
 	"\fMountService\x124\n" +
@@ -17823,7 +18208,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 258)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 262)
 var file_atoll_proto_goTypes = []any{
 	(*Encryption)(nil),                // 0: atoll.v1.Encryption
 	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
@@ -18016,81 +18401,85 @@ var file_atoll_proto_goTypes = []any{
 	(*ListRemoteRulesResponse)(nil),   // 188: atoll.v1.ListRemoteRulesResponse
 	(*ListCopiesRequest)(nil),         // 189: atoll.v1.ListCopiesRequest
 	(*ListCopiesResponse)(nil),        // 190: atoll.v1.ListCopiesResponse
-	(*VerifyRemoteRequest)(nil),       // 191: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),  // 192: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),        // 193: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),              // 194: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 195: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 196: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 197: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 198: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 199: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 200: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 201: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 202: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 203: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 204: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 205: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 206: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 207: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 208: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 209: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 210: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 211: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 212: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 213: atoll.v1.Client
-	(*Mirror)(nil),                    // 214: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),       // 215: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),        // 216: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),       // 217: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),       // 218: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),         // 219: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),      // 220: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),       // 221: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),       // 222: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),      // 223: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),       // 224: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),      // 225: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),        // 226: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),       // 227: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),              // 228: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),              // 229: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),     // 230: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),    // 231: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),       // 232: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),      // 233: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 234: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 235: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 236: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 237: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 238: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 239: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 240: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 241: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 242: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 243: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 244: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 245: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 246: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 247: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 248: atoll.v1.AddNodeResponse
-	nil,                               // 249: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 250: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 251: atoll.v1.Version.PropertiesEntry
-	nil,                               // 252: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 253: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 254: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 255: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 256: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 257: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 258: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 259: google.protobuf.Duration
+	(*RemoteScrub)(nil),               // 191: atoll.v1.RemoteScrub
+	(*SetRemoteScrubRequest)(nil),     // 192: atoll.v1.SetRemoteScrubRequest
+	(*RestoreLoss)(nil),               // 193: atoll.v1.RestoreLoss
+	(*LostRange)(nil),                 // 194: atoll.v1.LostRange
+	(*VerifyRemoteRequest)(nil),       // 195: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 196: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 197: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 198: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 199: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 200: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 201: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 202: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 203: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 204: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 205: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 206: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 207: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 208: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 209: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 210: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 211: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 212: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 213: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 214: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 215: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 216: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 217: atoll.v1.Client
+	(*Mirror)(nil),                    // 218: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 219: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 220: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 221: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 222: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 223: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 224: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 225: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 226: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 227: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 228: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 229: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 230: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 231: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 232: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 233: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 234: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 235: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),       // 236: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),      // 237: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 238: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 239: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 240: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 241: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 242: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 243: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 244: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 245: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 246: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 247: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 248: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 249: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 250: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 251: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 252: atoll.v1.AddNodeResponse
+	nil,                               // 253: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 254: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 255: atoll.v1.Version.PropertiesEntry
+	nil,                               // 256: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 257: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 258: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 259: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 260: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 261: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 262: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 263: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	258, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	262, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
@@ -18098,69 +18487,69 @@ var file_atoll_proto_depIdxs = []int32{
 	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
 	165, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
 	181, // 10: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	259, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	258, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	258, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	263, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	262, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	262, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	19,  // 14: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	259, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	258, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	263, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	262, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	20,  // 17: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	25,  // 18: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	259, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	263, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	30,  // 20: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	259, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	258, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	263, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	262, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	37,  // 23: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	52,  // 24: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	48,  // 25: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	258, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	258, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	259, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	258, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	258, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	262, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	262, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	263, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	262, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	262, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	56,  // 31: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	258, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	258, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	258, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	258, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	258, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	262, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	262, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	262, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	262, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	262, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	65,  // 37: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	67,  // 38: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	66,  // 39: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	259, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	259, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	258, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	249, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	263, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	263, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	262, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	253, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
 	136, // 44: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	258, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	262, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	69,  // 46: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
 	164, // 47: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	258, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	262, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	69,  // 49: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	69,  // 50: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	250, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	254, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
 	136, // 52: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
 	68,  // 53: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	68,  // 54: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	258, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	258, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	251, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	252, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	262, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	262, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	255, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	256, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	94,  // 59: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	95,  // 60: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	94,  // 61: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
 	94,  // 62: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 63: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 64: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	253, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	257, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	112, // 66: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
 	116, // 67: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
 	115, // 68: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	254, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	258, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	255, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	258, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	262, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	259, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
 	126, // 72: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	256, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	260, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
 	137, // 74: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
 	137, // 75: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
 	137, // 76: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
@@ -18168,334 +18557,343 @@ var file_atoll_proto_depIdxs = []int32{
 	137, // 78: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
 	137, // 79: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
 	136, // 80: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	258, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	258, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	258, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	258, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	262, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	262, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	262, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	262, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
 	141, // 85: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	258, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	258, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	262, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	262, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
 	148, // 88: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	259, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	258, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	258, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	258, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	263, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	262, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	262, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	262, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
 	167, // 93: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
 	158, // 94: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	258, // 95: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	258, // 96: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	258, // 97: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	259, // 98: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	164, // 99: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	258, // 100: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	258, // 101: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	9,   // 102: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	158, // 103: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	169, // 104: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	258, // 105: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	163, // 106: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 107: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 108: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	165, // 109: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	164, // 110: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	259, // 111: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	258, // 112: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	180, // 113: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	180, // 114: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	181, // 115: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	166, // 116: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	258, // 117: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	259, // 118: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	195, // 119: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	259, // 120: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	258, // 121: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	258, // 122: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	259, // 123: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	202, // 124: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	258, // 125: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	203, // 126: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	203, // 127: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	203, // 128: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	203, // 129: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	203, // 130: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	258, // 131: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	12,  // 132: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	210, // 133: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	213, // 134: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	258, // 135: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	259, // 136: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	258, // 137: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	12,  // 138: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	259, // 139: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	214, // 140: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	259, // 141: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	214, // 142: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	259, // 143: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	228, // 144: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	229, // 145: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	257, // 146: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	259, // 147: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	258, // 148: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	229, // 149: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 150: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	238, // 151: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	258, // 152: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	241, // 153: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	258, // 154: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	241, // 155: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	244, // 156: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	258, // 157: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	244, // 158: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	259, // 159: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 160: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 161: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 162: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 163: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 164: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 165: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 166: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 167: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 168: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 169: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 170: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 171: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 172: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 173: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 174: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 175: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 176: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 177: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 178: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 179: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 180: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 181: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 182: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 183: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 184: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 185: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 186: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 187: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 188: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 189: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 190: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 191: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 192: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 193: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 194: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 195: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 196: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 197: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 198: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 199: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 200: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 201: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 202: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 203: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 204: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 205: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 206: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 207: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 208: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 209: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 210: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 211: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 212: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 213: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 214: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 215: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 216: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 217: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 218: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 219: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 220: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 221: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 222: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 223: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 224: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 225: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 226: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 227: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 228: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 229: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 230: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 231: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 232: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 233: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 234: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 235: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 236: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 237: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	170, // 238: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	171, // 239: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	173, // 240: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	175, // 241: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	176, // 242: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	178, // 243: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	179, // 244: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	182, // 245: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	184, // 246: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	185, // 247: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	187, // 248: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	189, // 249: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	191, // 250: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	192, // 251: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	193, // 252: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	194, // 253: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	196, // 254: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	198, // 255: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	215, // 256: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	216, // 257: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	218, // 258: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	219, // 259: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	220, // 260: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	221, // 261: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	222, // 262: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	224, // 263: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	226, // 264: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	230, // 265: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	232, // 266: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	234, // 267: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	236, // 268: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	200, // 269: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	204, // 270: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	206, // 271: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	208, // 272: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	211, // 273: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	239, // 274: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	242, // 275: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 276: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 277: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 278: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 279: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	245, // 280: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	247, // 281: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 282: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 283: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 284: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 285: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 286: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 287: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 288: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 289: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 290: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 291: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 292: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 293: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 294: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 295: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 296: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 297: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 298: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 299: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 300: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 301: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 302: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 303: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 304: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 305: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 306: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 307: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 308: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 309: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 310: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 311: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 312: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 313: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 314: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 315: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 316: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 317: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 318: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 319: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 320: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 321: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 322: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 323: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 324: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 325: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 326: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 327: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 328: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 329: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 330: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 331: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 332: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 333: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 334: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 335: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 336: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 337: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 338: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 339: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 340: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 341: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 342: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 343: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 344: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 345: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 346: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 347: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 348: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 349: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 350: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 351: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 352: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 353: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 354: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 355: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 356: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 357: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 358: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 359: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 360: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	172, // 361: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	174, // 362: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 363: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	177, // 364: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 365: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 366: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	183, // 367: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	180, // 368: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	186, // 369: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	188, // 370: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	190, // 371: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 372: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 373: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 374: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	195, // 375: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	197, // 376: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	199, // 377: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	214, // 378: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	217, // 379: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	214, // 380: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	214, // 381: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	214, // 382: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	214, // 383: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	223, // 384: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	225, // 385: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	227, // 386: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	231, // 387: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	233, // 388: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	235, // 389: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	237, // 390: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	201, // 391: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	205, // 392: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	207, // 393: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	209, // 394: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	212, // 395: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	240, // 396: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	243, // 397: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 398: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 399: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 400: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 401: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	246, // 402: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	248, // 403: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	282, // [282:404] is the sub-list for method output_type
-	160, // [160:282] is the sub-list for method input_type
-	160, // [160:160] is the sub-list for extension type_name
-	160, // [160:160] is the sub-list for extension extendee
-	0,   // [0:160] is the sub-list for field type_name
+	191, // 95: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	262, // 96: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	262, // 97: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	262, // 98: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	263, // 99: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	164, // 100: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	262, // 101: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	262, // 102: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	193, // 103: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	9,   // 104: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	158, // 105: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	169, // 106: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	262, // 107: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	163, // 108: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 109: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 110: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	165, // 111: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	164, // 112: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	263, // 113: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	262, // 114: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	180, // 115: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	180, // 116: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	181, // 117: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	166, // 118: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	166, // 119: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	263, // 120: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	262, // 121: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	263, // 122: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	194, // 123: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	262, // 124: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	263, // 125: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	199, // 126: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	263, // 127: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	262, // 128: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	262, // 129: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	263, // 130: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	206, // 131: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	262, // 132: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	207, // 133: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	207, // 134: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	207, // 135: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	207, // 136: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	207, // 137: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	262, // 138: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 139: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	214, // 140: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	217, // 141: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	262, // 142: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	263, // 143: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	262, // 144: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	12,  // 145: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	263, // 146: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	218, // 147: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	263, // 148: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	218, // 149: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	263, // 150: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	232, // 151: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	233, // 152: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	261, // 153: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	263, // 154: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	262, // 155: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	233, // 156: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 157: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	242, // 158: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	262, // 159: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	245, // 160: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	262, // 161: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	245, // 162: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	248, // 163: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	262, // 164: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	248, // 165: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	263, // 166: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 167: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 168: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 169: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 170: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 171: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 172: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 173: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 174: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 175: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 176: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 177: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 178: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 179: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 180: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 181: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 182: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 183: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 184: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 185: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 186: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 187: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 188: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 189: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 190: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 191: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 192: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 193: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 194: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 195: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 196: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 197: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 198: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 199: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 200: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 201: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 202: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 203: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 204: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 205: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 206: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 207: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 208: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 209: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 210: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 211: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 212: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 213: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 214: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 215: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 216: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 217: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 218: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 219: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 220: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 221: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 222: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 223: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 224: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 225: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 226: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 227: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 228: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 229: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 230: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 231: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 232: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 233: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 234: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 235: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 236: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 237: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 238: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 239: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 240: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 241: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 242: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 243: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 244: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	170, // 245: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	171, // 246: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	173, // 247: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	175, // 248: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	176, // 249: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	178, // 250: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	179, // 251: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	182, // 252: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	184, // 253: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	185, // 254: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	187, // 255: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	189, // 256: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	195, // 257: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	192, // 258: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	196, // 259: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	197, // 260: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	198, // 261: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	200, // 262: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	202, // 263: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	219, // 264: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	220, // 265: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	222, // 266: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	223, // 267: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	224, // 268: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	225, // 269: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	226, // 270: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	228, // 271: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	230, // 272: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	234, // 273: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	236, // 274: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	238, // 275: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	240, // 276: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	204, // 277: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	208, // 278: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	210, // 279: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	212, // 280: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	215, // 281: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	243, // 282: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	246, // 283: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 284: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 285: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 286: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 287: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	249, // 288: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	251, // 289: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 290: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 291: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 292: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 293: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 294: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 295: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 296: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 297: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 298: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 299: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 300: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 301: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 302: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 303: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 304: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 305: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 306: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 307: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 308: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 309: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 310: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 311: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 312: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 313: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 314: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 315: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 316: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 317: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 318: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 319: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 320: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 321: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 322: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 323: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 324: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 325: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 326: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 327: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 328: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 329: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 330: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 331: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 332: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 333: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 334: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 335: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 336: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 337: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 338: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 339: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 340: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 341: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 342: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 343: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 344: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 345: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 346: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 347: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 348: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 349: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 350: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 351: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 352: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 353: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 354: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 355: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 356: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 357: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 358: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 359: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 360: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 361: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 362: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 363: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 364: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 365: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 366: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 367: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 368: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	172, // 369: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	174, // 370: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 371: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	177, // 372: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 373: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 374: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	183, // 375: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	180, // 376: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	186, // 377: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	188, // 378: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	190, // 379: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 380: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	191, // 381: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	168, // 382: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 383: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	199, // 384: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	201, // 385: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	203, // 386: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	218, // 387: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	221, // 388: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	218, // 389: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	218, // 390: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	218, // 391: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	218, // 392: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	227, // 393: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	229, // 394: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	231, // 395: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	235, // 396: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	237, // 397: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	239, // 398: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	241, // 399: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	205, // 400: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	209, // 401: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	211, // 402: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	213, // 403: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	216, // 404: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	244, // 405: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	247, // 406: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 407: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 408: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 409: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 410: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	250, // 411: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	252, // 412: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	290, // [290:413] is the sub-list for method output_type
+	167, // [167:290] is the sub-list for method input_type
+	167, // [167:167] is the sub-list for extension type_name
+	167, // [167:167] is the sub-list for extension extendee
+	0,   // [0:167] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -18509,14 +18907,15 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[126].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[152].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[184].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[209].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[192].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[213].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   258,
+			NumMessages:   262,
 			NumExtensions: 0,
 			NumServices:   14,
 		},
