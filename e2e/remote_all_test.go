@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"regexp"
 
 	"github.com/atollstore/atoll/internal/remote"
 	"github.com/atollstore/atoll/internal/remote/objstore"
@@ -73,6 +74,36 @@ func TestRemoteRestoreAll(t *testing.T) {
 	}
 	restoreAllEntries(old, fresh, store)
 	restoreAllVersions(old, fresh, store)
+}
+
+// A cluster in use gets another's administrators only on request, and only once.
+func TestRemoteRestoreAdministrators(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	old, used, dir := startServer(t), startServer(t), tempDir(t)
+	store, key := filepath.Join(dir, "store"), filepath.Join(dir, "key")
+	old.atoll("remote", "keygen", key)
+	old.addUserWith("alice", "secret", "--admin")
+	for name, s := range map[string]*server{"theirs": old, "ours": used} {
+		s.create(name, "1M")
+		s.atoll("remote", "add", "vault", store, "--key-file", key)
+	}
+	old.atoll("remote", "copy", "vault", "theirs")
+	eventually(t, "the description is stored", func() bool {
+		found, _ := filepath.Glob(filepath.Join(store, "clusters", "*", "*"))
+		return len(found) > 0
+	})
+	restore := func(wantUsers int, flags ...string) {
+		t.Helper()
+		if used.atoll(append([]string{"remote", "restore", "vault", "--all"}, flags...)...); len(used.accounts()) != wantUsers {
+			t.Errorf("users %+v, want %d", used.accounts(), wantUsers)
+		}
+	}
+	from := regexp.MustCompile(`([0-9a-f]{8})/`).FindStringSubmatch(used.atoll("remote", "copies", "vault"))[1]
+	restore(1)
+	restore(2, "--from", from)
+	used.atoll("user", "rm", "alice")
+	restore(1, "--from", from)
 }
 
 func restoreAllEntries(old, fresh *server, store string) {

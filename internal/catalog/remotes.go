@@ -52,6 +52,8 @@ type Remote struct {
 	Region   string `json:"region,omitempty"`
 	// CredentialsFile names the file with the credentials. If it is empty, an S3 store uses the server's environment.
 	CredentialsFile string `json:"credentialsFile,omitempty"`
+	// UsersFrom is the cluster whose users were last restored from this store, all of them.
+	UsersFrom string `json:"usersFrom,omitempty"`
 	// Profile names a section of that file.
 	Profile string `json:"profile,omitempty"`
 	// Proxy is the URL of an HTTP proxy. VirtualHost puts the bucket's name into the host name.

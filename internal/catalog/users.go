@@ -69,7 +69,7 @@ func (u *User) Verify(password string) error {
 	var memory, rounds uint32
 	var threads uint8
 	if _, err := fmt.Sscanf(part[2]+" "+part[3], "v=%d m=%d,t=%d,p=%d", &version, &memory, &rounds, &threads); err != nil ||
-		version != argon2.Version || memory > 1<<20 || rounds > 100 || threads == 0 {
+		version != argon2.Version || memory > 1<<20 || rounds == 0 || rounds > 100 || threads == 0 {
 		return fmt.Errorf("hash of the password of user %q: %w", u.Name, atoll.ErrCorrupt)
 	}
 	enc := base64.RawStdEncoding

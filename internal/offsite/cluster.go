@@ -1,6 +1,7 @@
 package offsite
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -25,6 +26,9 @@ import (
 
 // clusterFormat is the newest format of Cluster that this program knows.
 const clusterFormat = 1
+
+// maxClusterEntries bounds the memory that decoding a description takes.
+const maxClusterEntries = 1 << 20
 
 // Cluster describes what a cluster has besides its media.
 type Cluster struct {
@@ -74,6 +78,9 @@ func (c *Cluster) entries() int { return len(c.Users) + len(c.Directories) + len
 
 // parseCluster leaves the entries unchecked, so that a bad one does not cost the others.
 func parseCluster(data []byte, authenticated bool) (*Cluster, error) {
+	if bytes.Count(data, []byte("{")) > maxClusterEntries {
+		return nil, fmt.Errorf("it has over %d entries: %w", maxClusterEntries, atoll.ErrTooLarge)
+	}
 	c := new(Cluster)
 	err := json.Unmarshal(data, c)
 	switch {

@@ -15,7 +15,7 @@ const keepResumable = 30 * 24 * time.Hour
 
 // resumable reports whether a job is a restore that failed after it had made progress.
 func resumable(j catalog.RemoteJob) bool {
-	return j.Kind == catalog.JobRestore && !j.Active() && j.Error != "" && !j.Cancel && j.Position != ""
+	return j.Kind == catalog.JobRestore && !j.Active() && j.Error != "" && !j.Cancel && (j.Position != "" || j.Versions)
 }
 
 // ResumeRestore restarts the failed job that restored want's copy into want's medium, with want's

@@ -45,7 +45,7 @@ func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromR
 	}
 	out := &atollv1.RemoteTasks{}
 	if q.All && !q.MediaOnly {
-		b.restoreCluster(ctx, store, q.Remote, plan, out)
+		b.restoreCluster(ctx, store, q, plan, out)
 	}
 	var leaseErr error
 	for _, c := range plan.Copies {

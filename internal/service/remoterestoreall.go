@@ -34,8 +34,8 @@ type clusterRestore struct {
 
 // restoreCluster restores what the cluster of a plan's copies had besides media, and reports in out.
 // It comes before the media, so that none is ever there without its owner's restrictions.
-func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, remote string, plan offsite.Plan, out *atollv1.RemoteTasks) {
-	r := &clusterRestore{b: b, remote: remote, out: out, users: map[string]bool{}, media: map[string]bool{}}
+func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, q *atollv1.RestoreFromRemoteRequest, plan offsite.Plan, out *atollv1.RemoteTasks) {
+	r := &clusterRestore{b: b, remote: q.Remote, out: out, users: map[string]bool{}, media: map[string]bool{}}
 	out.Cluster = &atollv1.RestoredCluster{}
 	c, note, err := store.ChooseCluster(ctx, b.cat.State().Cluster.ID.String(), plan.Clusters)
 	if r.leaveOut(err); note != "" {
@@ -48,16 +48,14 @@ func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, remo
 	for _, planned := range plan.Copies {
 		r.media[planned.Location.Name] = !planned.Location.Deleted
 	}
-	for _, u := range c.Users {
-		if err := r.restoreUser(ctx, u); err != nil {
-			r.leaveOut(fmt.Errorf("user %.80q: %w", u.Name, err))
-		}
-	}
+	r.leaveOut(r.restoreUsers(ctx, c, q.Cluster != ""))
 	if len(out.Cluster.Users) > 0 && !store.Encrypted() {
 		r.note(`an unencrypted store keeps no passwords or admins: see "atoll user passwd"`)
 	}
 	for _, d := range c.Directories {
-		r.leaveOut(r.restoreDirectory(ctx, d))
+		if r.leaveOut(r.restoreDirectory(ctx, d)); ctx.Err() != nil {
+			return
+		}
 	}
 	for _, rule := range c.Rules {
 		r.leaveOut(r.restoreRule(ctx, rule))
@@ -79,6 +77,43 @@ func (r *clusterRestore) leaveOut(err error) {
 	}
 }
 
+// restoreUsers restores a cluster's users once, so that a repeated restore does not bring back one
+// that was removed since. A cluster in use takes administrators only from a cluster that was named.
+func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, named bool) error {
+	rec, err := r.b.cat.Remote(ctx, r.remote)
+	if err != nil {
+		return err
+	}
+	inUse, complete := false, true
+	err = r.b.cat.EachMedium(ctx, "", func(m catalog.Medium) { inUse = inUse || m.RestoredFrom == "" })
+	if err != nil {
+		return err
+	}
+	for _, u := range c.Users {
+		_, err := r.b.cat.User(ctx, u.Name)
+		switch missing := errors.Is(err, atoll.ErrNotExist); {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case rec.UsersFrom == c.ID:
+			if r.users[u.Name] = true; missing {
+				r.note("passed over: user %.80q: the users were restored before", u.Name)
+			}
+		case inUse && !named && (u.Admin && missing || u.Name == catalog.Root):
+			complete = false
+			r.note("passed over: administrator %.80q: this cluster has media of its own; repeat with --from %.8s", u.Name, c.ID)
+		default:
+			if err := r.restoreUser(ctx, u); err != nil {
+				complete = false
+				r.leaveOut(fmt.Errorf("user %.80q: %w", u.Name, err))
+			}
+		}
+	}
+	if complete {
+		_, err = r.b.cat.UpdateRemote(ctx, r.remote, func(rec *catalog.Remote) { rec.UsersFrom = c.ID })
+	}
+	return err
+}
+
 func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) error {
 	u := catalog.User{
 		Name: saved.Name, Hash: saved.Hash, Strict: saved.Strict, Admin: saved.Admin,
@@ -94,6 +129,9 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 	r.users[u.Name] = true
 	if _, err = r.b.cat.CreateUser(ctx, u); err == nil {
 		r.out.Cluster.Users = append(r.out.Cluster.Users, u.Name)
+		if u.Admin {
+			r.note("restored the administrator %q", u.Name)
+		}
 	}
 	if !errors.Is(err, atoll.ErrExist) {
 		return err
