@@ -45,7 +45,7 @@ func (s *server) awaitOutput(text string, args ...string) {
 }
 
 func TestRemoteHoles(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
 	s, store := startServer(t), filepath.Join(tempDir(t), "store")
 	s.atoll("remote", "add", "vault", store, "--unencrypted")

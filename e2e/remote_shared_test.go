@@ -10,7 +10,7 @@ import (
 
 // Two clusters share a store. The cases follow each other.
 func TestRemoteSharedStore(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
 	production, drill, store := startServer(t), startServer(t), filepath.Join(tempDir(t), "store")
 	for _, s := range []*server{production, drill} {
