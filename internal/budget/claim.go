@@ -118,8 +118,10 @@ func (s *Share) await(ctx context.Context, w *waiter, patience time.Duration) {
 		s.mu.Lock()
 		evict, first := s.mu.evict, len(s.mu.waiters) > 0 && s.mu.waiters[0] == w
 		s.mu.Unlock()
-		if first && evict != nil {
-			evict()
+		if first {
+			for _, fn := range evict {
+				fn()
+			}
 		}
 	}
 }
@@ -213,5 +215,5 @@ func (s *Share) OnPressure(evict func()) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.evict = evict
+	s.mu.evict = append(s.mu.evict, evict)
 }

@@ -27,7 +27,7 @@ type Share struct {
 		waiters    []*waiter
 		parts      map[*Part]struct{}
 		cache      Cache
-		evict      func()
+		evict      []func()
 	}
 }
 

@@ -38,6 +38,7 @@ type Frontend struct {
 	// Start sets the following fields.
 	env       *frontend.Env
 	gateway   *resp.Server
+	copies    copyGateway
 	redisAddr string
 	transfers transfers
 }
@@ -53,7 +54,7 @@ func (s *Frontend) Addr() string { return s.redisAddr }
 // Close implements frontend.Frontend.
 func (s *Frontend) Close() error {
 	s.Drain()
-	return s.gateway.Close()
+	return errors.Join(s.gateway.Close(), s.copies.close())
 }
 
 // Drain implements frontend.Drainer. Imports, exports, followers and long scripts would keep their databases here.
@@ -70,7 +71,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if err != nil {
 		return err
 	}
-	o := resp.Options{Open: s.openForRedis, Replace: s.replace, Swap: s.swap, Revisions: s.revisions, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
+	o := resp.Options{Open: s.openOrRelay, Replace: s.replace, Swap: s.swap, Revisions: s.revisions, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
 		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
 	o.OlderServers = func() bool { return env.Catalog.State().Cluster.Level < catalog.LevelFieldExpiry }
 	o.Peek = s.peek

@@ -138,7 +138,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 		c.kill(cmd, a)
 		return
 	}
-	if cmd.flags&(read|write) == 0 && (c.far == nil || !cmd.forwarded()) {
+	if cmd.flags&(read|write) == 0 && (c.far == nil || !c.far.takes(cmd)) {
 		c.execute(cmd, nil, a)
 		return
 	}

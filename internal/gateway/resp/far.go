@@ -30,6 +30,8 @@ import (
 type Elsewhere struct {
 	// Connect makes a connection that the other server's ServePeers accepts as a *tls.Conn.
 	Connect func(ctx context.Context) (net.Conn, error)
+
+	local *Server // local replaces Connect for a server in this process.
 }
 
 // Error implements error.
@@ -122,8 +124,11 @@ func (s *Server) openAnywhere(life context.Context, g guest, create bool) (o ope
 	}
 }
 
-// begin begins a session.
-func (e *Elsewhere) begin(ctx context.Context, g guest) (*far, error) {
+// connect returns a connection on which the other server serves g.
+func (e *Elsewhere) connect(ctx context.Context, g guest) (net.Conn, error) {
+	if e.local != nil {
+		return e.local.connectInProcess(g)
+	}
 	nc, err := e.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -134,6 +139,15 @@ func (e *Elsewhere) begin(ctx context.Context, g guest) (*far, error) {
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("greet the server of a database: %w", err), nc.Close())
+	}
+	return nc, nil
+}
+
+// begin begins a session.
+func (e *Elsewhere) begin(ctx context.Context, g guest) (*far, error) {
+	nc, err := e.connect(ctx, g)
+	if err != nil {
+		return nil, err
 	}
 	f := &far{primary: e, nc: nc, r: bufio.NewReaderSize(nc, readSize)}
 	if g.tracking != nil {
@@ -193,7 +207,7 @@ func (cmd *command) waits(a [][]byte) bool {
 // passes reports whether a command may join those that gather for the other server.
 func (c *conn) passes(a [][]byte) bool {
 	cmd := c.l.s.find(a[0])
-	return cmd != nil && cmd.forwarded() && !c.far.mixed && (cmd.arity == len(a) || cmd.arity < 0 && len(a) >= -cmd.arity) &&
+	return cmd != nil && c.far.takes(cmd) && !c.far.mixed && (cmd.arity == len(a) || cmd.arity < 0 && len(a) >= -cmd.arity) &&
 		cmd.subcommandProblem(a) == "" &&
 		c.multi == nil && c.subs.count() == 0 && c.mute == muting{} && !c.far.mute && !cmd.waits(a)
 }

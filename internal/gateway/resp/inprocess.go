@@ -1,0 +1,39 @@
+package resp
+
+import (
+	"errors"
+	"fmt"
+	"net"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// InProcess returns the error with which another server of this process relays a database's commands to s.
+func (s *Server) InProcess() *Elsewhere { return &Elsewhere{local: s} }
+
+// connectInProcess returns a connection on which s serves g. It does not wait for the event loop.
+func (s *Server) connectInProcess(g guest) (net.Conn, error) {
+	if s.count.Load() >= int64(s.o.MaxClients) { // A blocked loop would not close the socket.
+		return nil, fmt.Errorf("%d clients are relayed already: %w", s.o.MaxClients, atoll.ErrBusy)
+	}
+	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, fmt.Errorf("socketpair: %w", err)
+	}
+	inner, err := fileConn(fds[0])
+	if err == nil {
+		err = s.add(inner, inner, &g)
+	}
+	if err != nil {
+		return nil, errors.Join(err, unix.Close(fds[1]))
+	}
+	return fileConn(fds[1])
+}
+
+// takes reports whether a command is relayed in this session. A server in this process has no
+// subscribers, so messages stay here.
+func (f *far) takes(cmd *command) bool {
+	return cmd.forwarded() && (f.primary.local == nil || cmd.flags&(read|write) != 0)
+}
