@@ -64,6 +64,9 @@ var (
 
 // Open opens a volume, or with NAME@VERSION a version of it, read-only.
 func (c *Client) Open(ctx context.Context, name string) (*Volume, error) {
+	if kinds.IsCopyName(name) { // A reconnection could not tell whether it has the same copy.
+		return nil, fmt.Errorf(`open volume %s: it is a copy in a remote; use "atoll remote restore" or an NBD client: %w`, name, ErrInvalid)
+	}
 	l, err := c.connect(ctx, name)
 	if err != nil {
 		return nil, fmt.Errorf("open volume %s: %w", name, err)

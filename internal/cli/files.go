@@ -243,6 +243,9 @@ func (a *App) wouldRemove(ctx context.Context, t *files.Tree, s fileSpec, deep b
 }
 
 func (a *App) restoreFiles(cmd *cobra.Command, specs []fileSpec) error {
+	if err := a.checkRestoreTargets(cmd, specs); err != nil {
+		return err
+	}
 	return a.eachFile(cmd, specs, func(ctx context.Context, t *files.Tree, s fileSpec) error {
 		medium, version := s.parts()
 		if version == "" {

@@ -59,6 +59,9 @@ func (a *App) treeList() *cobra.Command {
 			if len(args) == 1 {
 				path = cleanPath(args[0])
 			}
+			if strings.Contains(path, "@") {
+				return client.Usagef("%q is not a directory of media; for its files, add :/ to the name", path)
+			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				all, err := listTree(ctx, c, path, recursive, true)
 				if err != nil {
