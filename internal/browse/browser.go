@@ -24,6 +24,8 @@ const (
 	// call opens it again. maxIdle bounds the names that are kept so.
 	keepOpen = 30 * time.Second
 	maxIdle  = 4
+	// maxNames bounds those names and the ones that are being opened.
+	maxNames = 256
 	// openTimeout bounds the choice and the opening of a copy.
 	openTimeout = 5 * time.Minute
 )
@@ -41,6 +43,10 @@ type Options struct {
 type Browser struct {
 	opts Options
 	read prometheus.Counter
+
+	life    context.Context // life ends with Run.
+	endLife context.CancelFunc
+	openers sync.WaitGroup
 
 	mu    sync.Mutex
 	names map[nameKey]*entry
@@ -66,17 +72,22 @@ type entry struct {
 func New(o Options) *Browser {
 	read := prometheus.NewCounter(prometheus.CounterOpts{Name: "atoll_remote_browse_bytes_total", Help: "Bytes read from stores to open and read copies without a restore."})
 	o.Registry.MustRegister(read)
-	return &Browser{opts: o, read: read, names: map[nameKey]*entry{}}
+	life, endLife := context.WithCancel(context.Background())
+	return &Browser{opts: o, life: life, endLife: endLife, read: read, names: map[nameKey]*entry{}}
 }
 
-// Run closes unused copies until ctx ends.
+// Run closes unused copies until ctx ends. Then it cancels the openings and waits for them.
 func (b *Browser) Run(ctx context.Context) {
 	for now := range retry.Every(ctx, keepOpen/6) {
 		b.evict(now)
 	}
+	b.mu.Lock()
+	b.endLife()
+	b.mu.Unlock()
+	b.openers.Wait()
 }
 
-// Open implements route.Copies.
+// Open implements route.Copies. An opening continues after ctx ends, so that the next call can share it.
 func (b *Browser) Open(ctx context.Context, name atoll.CopyName, kind catalog.MediumKind) (*mediaset.View, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
@@ -84,14 +95,51 @@ func (b *Browser) Open(ctx context.Context, name atoll.CopyName, kind catalog.Me
 	if err != nil {
 		return nil, err
 	}
-	e := b.enter(nameKey{name, remote.Created.UnixNano()})
-	defer b.leave(e)
+	e, err := b.enter(nameKey{name, remote.Created.UnixNano()})
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", name, err)
+	}
 	select {
 	case e.lock <- struct{}{}:
-		defer func() { <-e.lock }()
 	case <-ctx.Done():
-		return nil, fmt.Errorf("open %s: %w", name, atoll.ErrTimeout)
+		b.leave(e)
+		return nil, errStillOpening(name)
 	}
+	type result struct {
+		view *mediaset.View
+		err  error
+	}
+	done := make(chan result)
+	go func() { // Run waits for the call of leave.
+		defer b.leave(e)
+		view, err := b.open(e, remote, name, kind)
+		<-e.lock
+		select {
+		case done <- result{view, err}:
+		case <-ctx.Done():
+			if err == nil {
+				view.Release()
+			} else {
+				b.opts.Log.Info("copy not opened", "copy", name.String(), "err", err)
+			}
+		}
+	}()
+	select {
+	case r := <-done:
+		return r.view, r.err
+	case <-ctx.Done():
+		return nil, errStillOpening(name)
+	}
+}
+
+func errStillOpening(name atoll.CopyName) error {
+	return fmt.Errorf("%s is still being opened; try again: %w", name, atoll.ErrTimeout)
+}
+
+// open returns a view, and keeps it in e too. The caller holds e.lock.
+func (b *Browser) open(e *entry, remote catalog.Remote, name atoll.CopyName, kind catalog.MediumKind) (_ *mediaset.View, err error) {
+	ctx, cancel := context.WithTimeout(b.life, openTimeout)
+	defer cancel()
 	if !e.choice.current(b.opts.Catalog.State(), remote.Name) {
 		if e.choice, err = b.choose(ctx, remote, name); err != nil {
 			return nil, err
@@ -108,6 +156,9 @@ func (b *Browser) Open(ctx context.Context, name atoll.CopyName, kind catalog.Me
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", name, err)
 	}
+	if view != e.view { // A slow opening must not outlast its own choice.
+		e.choice.expires = time.Now().Add(choiceTime)
+	}
 	view.Retain()
 	if e.view != nil {
 		e.view.Release()
@@ -116,19 +167,27 @@ func (b *Browser) Open(ctx context.Context, name atoll.CopyName, kind catalog.Me
 	return view, nil
 }
 
-func (b *Browser) enter(key nameKey) *entry {
+func (b *Browser) enter(key nameKey) (*entry, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.life.Err() != nil {
+		return nil, fmt.Errorf("the server is stopping: %w", atoll.ErrClosed)
+	}
 	e := b.names[key]
 	if e == nil {
+		if len(b.names) >= maxNames {
+			return nil, fmt.Errorf("too many copies are being opened: %w", atoll.ErrBusy)
+		}
 		e = &entry{lock: make(chan struct{}, 1)}
 		b.names[key] = e
 	}
 	e.openers++
-	return e
+	b.openers.Add(1)
+	return e, nil
 }
 
 func (b *Browser) leave(e *entry) {
+	defer b.openers.Done()
 	now := time.Now()
 	b.mu.Lock()
 	e.openers, e.used = e.openers-1, now

@@ -42,6 +42,7 @@ func (rt *Router) openCopy(ctx context.Context, name atoll.CopyName, r Request) 
 		local := &Local{EngineHandle: mediaset.EngineHandle{Rec: rec, Leave: view.Release}}
 		local.Device, local.Info = rt.exports.DeviceOf(view)
 		local.Info.Name = r.Name
+		local.Info.Changing = true // Even a number can come to mean a copy of another medium.
 		return local, nil
 	}
 	h, err := view.EngineHandle()

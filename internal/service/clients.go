@@ -113,7 +113,7 @@ func (b *Backend) ownClients(ctx context.Context, rec catalog.Medium) *atollv1.L
 func (b *Backend) nbdClients(rec catalog.Medium) (out []*atollv1.Client) {
 	for _, c := range b.opts.Exports.Connections() {
 		export, _, _ := strings.Cut(c.Export, "@@") // A key may follow.
-		if name, version, _ := naming.SplitName(export); name == rec.Name && !c.Forwarded {
+		if name, version, _ := naming.SplitName(export); name == rec.Name && !c.Forwarded && !atoll.IsCopyName(export) {
 			address, _ := strings.CutPrefix(c.Peer, "tcp:")
 			if strings.HasPrefix(address, "unix:") {
 				address = ""

@@ -40,7 +40,7 @@ func (f *Mounts) noteRemoteMount(conn net.Conn, id atoll.MediumID, o fuse.Option
 func (f *Mounts) Clients(ctx context.Context, rec catalog.Medium) (out []*atollv1.Client, err error) {
 	own, err := f.ListFileMounts(ctx, nil)
 	for _, m := range own.GetMounts() {
-		if name, version, _ := naming.SplitName(m.Name); name == rec.Name {
+		if name, version, _ := naming.SplitName(m.Name); name == rec.Name && !atoll.IsCopyName(m.Name) {
 			out = append(out, &atollv1.Client{Protocol: "mount", Address: m.Dir, Version: version, State: m.State})
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/naming"
 )
@@ -17,7 +18,7 @@ func (s *Frontend) Clients(ctx context.Context, rec catalog.Medium) (out []*atol
 		if c.User == trusted {
 			c.User = catalog.Root
 		}
-		if name, version, _ := naming.SplitName(request(c.User, c.Database).Name); name == rec.Name {
+		if name, version, _ := naming.SplitName(request(c.User, c.Database).Name); name == rec.Name && !atoll.IsCopyName(c.Database) {
 			out = append(out, &atollv1.Client{Protocol: "redis", Address: c.Peer, User: c.User, Name: c.Name, Version: version, Since: timestamppb.New(c.Since)})
 		}
 	}
