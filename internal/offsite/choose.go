@@ -174,6 +174,8 @@ type Plan struct {
 	Missing []error
 	// Notes name the other media that are left out, and what else a user should know.
 	Notes []string
+	// Clusters has the IDs of the clusters whose copies were considered.
+	Clusters []string
 
 	groups map[string]*group // groups says from which group each source is taken.
 }

@@ -19,4 +19,5 @@
 //   - Times never decide between media. A name that may mean several is refused.
 //   - A restored medium refuses clients until it is whole, or until its holes are recorded.
 //   - A copy that finds the store full frees what it has sent.
+//   - Password hashes are neither written to a plaintext store nor taken from one.
 package offsite

@@ -15,14 +15,15 @@ const keepResumable = 30 * 24 * time.Hour
 
 // resumable reports whether a job is a restore that failed after it had made progress.
 func resumable(j catalog.RemoteJob) bool {
-	return j.Kind == catalog.JobRestore && !j.Active() && j.Error != "" && !j.Cancel && j.Position != ""
+	return j.Kind == catalog.JobRestore && !j.Active() && j.Error != "" && !j.Cancel && (j.Position != "" || j.Versions)
 }
 
 // ResumeRestore restarts the failed job that restored want's copy into want's medium, with want's
 // remote and rate. It returns ErrNotExist if there is none.
 func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.RemoteJob) (catalog.RemoteJob, error) {
 	for id, failed := range cat.State().RemoteJobs {
-		if failed.Medium != want.Medium || failed.CopyID != want.CopyID || !failed.Active() && !resumable(failed) {
+		same := failed.Medium == want.Medium && failed.CopyID == want.CopyID && failed.Versions == want.Versions
+		if !same || !failed.Active() && !resumable(failed) {
 			continue
 		}
 		primary := Primary(ctx, cat, want.Medium)
