@@ -16,7 +16,6 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/server/clienttest"
-	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -24,7 +23,7 @@ func TestCopiesOfALostCluster(t *testing.T) {
 	tiertest.Standard(t)
 	const size = 300 << 10
 	dir, ok := t.TempDir(), clienttest.Succeeds(t)
-	lost := servertest.New(t)
+	lost := newServer(t)
 	addVault(t, lost, dir, false)
 	createFiles(t, lost, 8, size)
 	clienttest.CreateVolume(t, lost, "disk", "")
@@ -33,7 +32,7 @@ func TestCopiesOfALostCluster(t *testing.T) {
 	copyToVault(t, lost, "photos", "disk", "db0")
 	clienttest.Stop(t, lost)
 
-	s := servertest.New(t)
+	s := newServer(t)
 	addVault(t, s, dir, true)
 
 	t.Run("volume", func(t *testing.T) {
@@ -96,7 +95,7 @@ func TestCopiesOfALostCluster(t *testing.T) {
 func TestDamagedCopy(t *testing.T) {
 	tiertest.Standard(t)
 	dir := t.TempDir()
-	s := servertest.New(t)
+	s := newServer(t)
 	addVault(t, s, dir, false)
 	clienttest.CreateVolume(t, s, "disk", "")
 	disk := clienttest.OpenVolume(t, s, "disk")
@@ -118,7 +117,7 @@ func TestDamagedCopy(t *testing.T) {
 func TestOnlyOpenCopiesHaveLeases(t *testing.T) {
 	tiertest.Standard(t)
 	dir := t.TempDir()
-	s := servertest.New(t)
+	s := newServer(t)
 	addVault(t, s, dir, false)
 	clienttest.CreateVolume(t, s, "disk", "")
 	disk := clienttest.OpenVolume(t, s, "disk")

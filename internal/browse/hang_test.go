@@ -18,7 +18,6 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/server/clienttest"
-	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -57,7 +56,7 @@ func hang(t *testing.T, dir string) (reached func() bool, resume func()) {
 func TestHangingStoreSparesLiveDatabases(t *testing.T) {
 	tiertest.Standard(t)
 	dir := t.TempDir()
-	s := servertest.New(t)
+	s := newServer(t)
 	addVault(t, s, dir, false)
 	live, reader := clienttest.DialRedis(t, s), clienttest.DialRedis(t, s)
 	for n := 0; n < 6000; {
@@ -92,7 +91,7 @@ func TestHangingStoreSparesLiveDatabases(t *testing.T) {
 func TestOpeningOutlastsItsCaller(t *testing.T) {
 	tiertest.Standard(t)
 	dir := t.TempDir()
-	s := servertest.New(t)
+	s := newServer(t)
 	addVault(t, s, dir, false)
 	createFiles(t, s, 1, 100)
 	copyToVault(t, s, "photos")

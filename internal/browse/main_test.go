@@ -14,9 +14,16 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 )
 
 func TestMain(m *testing.M) { clienttest.Main(m) }
+
+// newServer avoids the default Redis port, which another test may have.
+func newServer(t *testing.T) *server.Server {
+	t.Helper()
+	return servertest.New(t, "--redis=127.0.0.1:0")
+}
 
 func addVault(t *testing.T, s *server.Server, dir string, readOnly bool) {
 	t.Helper()

@@ -12,13 +12,12 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/clienttest"
-	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 func TestReadersOfCopies(t *testing.T) {
 	tiertest.Standard(t)
-	s := servertest.New(t)
+	s := newServer(t)
 	addVault(t, s, t.TempDir(), false)
 	clienttest.CreateVolume(t, s, "disk", "")
 	redis := clienttest.DialRedis(t, s)
@@ -53,7 +52,7 @@ func TestReadersOfCopies(t *testing.T) {
 func TestRetentionSparesAnOpenCopy(t *testing.T) {
 	tiertest.Extended(t)
 	dir := t.TempDir()
-	s := servertest.New(t)
+	s := newServer(t)
 	addVault(t, s, dir, false)
 	clienttest.CreateVolume(t, s, "disk", "")
 	disk, c, cat := clienttest.OpenVolume(t, s, "disk"), clienttest.API(t, s), s.Env().Catalog
