@@ -47,10 +47,12 @@ type RemoteCopy struct {
 	Last GoodCopy `json:"last,omitzero"`
 	// Error is why the last attempt failed; empty if it did not.
 	Error string `json:"error,omitempty"`
+	// Lasting says that another copy would not cure Error: the store is full, or retention has failed.
+	Lasting bool `json:"lasting,omitempty"`
 
 	Damage CopyDamage `json:"damage,omitzero"`
-	// KeepChanged says that Keep has changed, and that no job has been started to apply it.
-	KeepChanged bool `json:"keepChanged,omitempty"`
+	// RetentionDue says that Keep has changed or Damage has become unnoted, and that no job has been started for that.
+	RetentionDue bool `json:"retentionDue,omitempty"`
 }
 
 // GoodCopy is a version that a remote has in full.
@@ -104,8 +106,8 @@ func (c *Catalog) UpdateRemoteCopy(ctx context.Context, m Medium, remote string,
 		old := *r
 		r.Name, r.Kind, r.Owner, r.Trashed = m.Name, m.Kind, m.Owner, m.State == MediumTrashed
 		change(r)
-		if r.Keep != old.Keep {
-			r.KeepChanged = r.Keep != "" && old.Keep != ""
+		if r.Keep != old.Keep || r.Damage.Unnoted && !old.Damage.Unnoted {
+			r.RetentionDue = r.Keep != "" && old.Keep != ""
 		}
 		if r.Error != old.Error {
 			r.Error = cutText(r.Error)

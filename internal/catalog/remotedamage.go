@@ -51,8 +51,9 @@ type ScrubSample struct {
 type CopyDamage struct {
 	Copies int  `json:"copies,omitempty"` // Copies counts the damaged copies.
 	Newest bool `json:"newest,omitempty"` // The newest copy is among them.
-	// Unnoted is the ID of the newest damaged copy that the store, being full, has no note of.
-	Unnoted string `json:"unnoted,omitempty"`
+	// Unnoted says that the store, being full, has no note of some damage. Any copy may share it, so
+	// those that have not been read since count as damaged.
+	Unnoted bool `json:"unnoted,omitempty"`
 }
 
 // RestoreLoss says what a medium lacks that was restored from a damaged copy.

@@ -39,6 +39,8 @@ type RuleState struct {
 	Since time.Time `json:"since,omitzero"`
 	// Last is when the rule last began to copy its media. If it is zero, the rule is due.
 	Last time.Time `json:"last,omitzero"`
+	// Retries counts the successive runs that began with a medium missed, up to a limit.
+	Retries uint `json:"retries,omitempty"`
 	// Partial says that not all media have got a job of that group, and Error says why.
 	Partial bool   `json:"partial,omitempty"`
 	Error   string `json:"error,omitempty"`

@@ -12,7 +12,9 @@ import (
 // is damaged, or else that an older one is, or else that its last verification failed.
 func storeDamageProblems(st *catalog.State) (out []catalog.Problem) {
 	newest, older := map[string][]catalog.RemoteCopy{}, map[string][]catalog.RemoteCopy{}
+	unnoted := map[string]bool{}
 	for key, c := range st.RemoteCopies {
+		unnoted[key.Remote] = unnoted[key.Remote] || c.Damage.Unnoted
 		if c.Damage.Newest && !c.Trashed {
 			newest[key.Remote] = append(newest[key.Remote], c)
 		} else if c.Damage.Copies > 0 {
@@ -35,6 +37,10 @@ func storeDamageProblems(st *catalog.State) (out []catalog.Problem) {
 			p.Fix = fmt.Sprintf("%q shows why, and %q checks again", "atoll remote scrub "+remote, "atoll remote verify "+remote)
 		default:
 			continue
+		}
+		if unnoted[remote] {
+			p.Text += "; the store has no note of that, so retention of the affected groups waits for a verification"
+			p.Fix = fmt.Sprintf("free space in the store, and run %q", "atoll remote verify "+remote+" --read")
 		}
 		out = append(out, p)
 	}

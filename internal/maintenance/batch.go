@@ -81,7 +81,7 @@ func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
 		members, media = append(members, s), append(media, s.medium)
 	}
 	versions, failures := w.opts.Versions.SnapshotAvailable(ctx, media, "by schedule", map[string]string{PropMadeBy: b.madeBy()})
-	groups := b.groups(versions)
+	groups := b.groups(w.cat.State().Cluster, versions)
 	for i, s := range members {
 		if failures[i] == nil {
 			failures[i] = w.wantCopies(ctx, s, versions[i].Number, groups)
@@ -100,7 +100,7 @@ func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
 }
 
 // groups returns the group that the versions form at each remote. A medium alone forms none.
-func (b *batch) groups(versions []*atollv1.Version) map[string]catalog.CopyGroup {
+func (b *batch) groups(cluster catalog.Cluster, versions []*atollv1.Version) map[string]catalog.CopyGroup {
 	sizes, groups := map[string]int{}, map[string]catalog.CopyGroup{}
 	for _, s := range b.members {
 		for _, remote := range s.remotes {
@@ -109,7 +109,7 @@ func (b *batch) groups(versions []*atollv1.Version) map[string]catalog.CopyGroup
 	}
 	for remote, size := range sizes {
 		if size > 1 {
-			groups[remote] = mediaset.CopyGroup(catalog.ScheduleSeries(b.interval), size, versions)
+			groups[remote] = mediaset.CopyGroup(cluster, catalog.ScheduleSeries(b.interval), size, versions)
 		}
 	}
 	return groups

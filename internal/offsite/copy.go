@@ -78,7 +78,10 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	src.close() // The source's pin would hold the base's space.
 	r.deleteSuperseded(ctx, rec, j)
 	if j.Scheduled && !awaitsGroup(r.cat.State(), j.RemoteJob) {
-		r.applyRetention(ctx, store, rec, j)
+		pass := retentionPass{Runner: r, store: store, job: j, mayRead: true}
+		if err := pass.run(ctx); err != nil { // The new copy is good nevertheless.
+			j.note("%v", err)
+		}
 	}
 	if state.Damage.Copies > 0 || result.Repaired > 0 {
 		r.recordDamage(ctx, store, opts.Medium)
@@ -117,7 +120,7 @@ func (r *Runner) recordFailure(ctx context.Context, j *job, failure error, retry
 	}
 	_, err = r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) {
 		if !errors.Is(failure, context.Canceled) {
-			c.Error = failure.Error()
+			c.Error, c.Lasting = failure.Error(), errors.Is(failure, atoll.ErrNoSpace)
 		}
 		if !retry && c.Wanted == j.Version {
 			c.Wanted = 0

@@ -13,7 +13,12 @@ import (
 )
 
 // verdicts has what a job has just found out about copies, by their IDs. The store may not know it.
-type verdicts map[string]remote.Copy
+type verdicts map[string]verdict
+
+type verdict struct {
+	damaged, archived bool
+	settled           bool // All data of the copy were read, and any damage was noted in the store.
+}
 
 // Reconcile brings the records of the media in st into agreement with the store. It returns the
 // names of those whose last good copy is damaged or gone.
@@ -45,9 +50,14 @@ func reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, sto
 		rec, err := cat.Medium(ctx, key.Medium)
 		if err == nil {
 			_, err = cat.UpdateRemoteCopy(ctx, rec, key.Remote, func(c *catalog.RemoteCopy) {
+				unnoted := c.Damage.Unnoted // Another job may have changed this.
+				if damage.Unnoted != state.Damage.Unnoted {
+					unnoted = damage.Unnoted
+				}
 				if applied = c.Last.ID == state.Last.ID; applied { // Otherwise a copy has ended meanwhile.
 					c.Last, c.Damage = last, damage
 				}
+				c.Damage.Unnoted = unnoted
 			})
 		}
 		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
@@ -65,18 +75,20 @@ func reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, sto
 // first. lost says that the copy in state is no longer good.
 func assess(state catalog.RemoteCopy, copies []Copy, found verdicts) (last catalog.GoodCopy, damage catalog.CopyDamage, lost bool) {
 	lost = state.Last.ID != ""
+	damage.Unnoted = slices.ContainsFunc(copies, func(c Copy) bool {
+		return found[c.ID].damaged && !c.Damaged || state.Damage.Unnoted && !found[c.ID].settled
+	})
 	for _, c := range copies {
 		verdict, checked := found[c.ID]
-		if !c.Damaged && (verdict.Damaged || !checked && c.ID == state.Damage.Unnoted) {
-			c.Damaged, damage.Unnoted = true, c.ID
-		}
+		checkedBefore := state.Damage.Unnoted && c.ID == state.Last.ID
+		c.Damaged = c.Damaged || verdict.damaged || damage.Unnoted && !checked && !checkedBefore
 		if damage.Newest = errors.Is(c.Restorable(), atoll.ErrCorrupt); damage.Newest {
 			damage.Copies++
-		} else if c.Restorable() == nil && !verdict.Archived {
+		} else if c.Restorable() == nil && !verdict.archived {
 			last, lost = c.good(), lost && c.ID != state.Last.ID
 		}
 	}
-	if repaired := state.Damage.Newest && !damage.Newest; !lost && !repaired {
+	if repaired := state.Damage.Newest && !damage.Newest; !lost && !repaired && !state.Damage.Unnoted {
 		last = state.Last
 	}
 	return last, damage, lost
@@ -87,7 +99,7 @@ func assess(state catalog.RemoteCopy, copies []Copy, found verdicts) (last catal
 func (r *Runner) recordDamage(ctx context.Context, store *Store, source string, damagedIDs ...string) {
 	found := verdicts{}
 	for _, id := range damagedIDs {
-		found[id] = remote.Copy{Damaged: true}
+		found[id] = verdict{damaged: true}
 	}
 	if _, err := reconcile(ctx, r.cat, r.cat.State(), store, source, found); err != nil && ctx.Err() == nil {
 		r.opts.Log.Warn("damaged copies not recorded", "remote", store.name, "err", err)
@@ -97,7 +109,7 @@ func (r *Runner) recordDamage(ctx context.Context, store *Store, source string, 
 // noteKnownDamage stores the notes for which the store had no space, so that a new copy does not
 // build on damaged data. It has to read the medium's data to find them again.
 func (r *Runner) noteKnownDamage(ctx context.Context, store *Store, j *job, source string) error {
-	if r.copyState(j).Damage.Unnoted == "" {
+	if !r.copyState(j).Damage.Unnoted {
 		return nil
 	}
 	full := fmt.Errorf("note damage in the store: %w", atoll.ErrNoSpace)
@@ -110,14 +122,21 @@ func (r *Runner) noteKnownDamage(ctx context.Context, store *Store, j *job, sour
 	if err != nil {
 		return err
 	}
-	result, err := store.Verify(ctx, remote.VerifyOptions{Medium: source, ReadData: true})
-	if err != nil && len(result.Copies) == 0 {
-		return err
-	}
-	if _, err = reconcile(ctx, r.cat, r.cat.State(), store, source, verdictsOf(result, true)); err == nil && r.copyState(j).Damage.Unnoted != "" {
+	if _, err = r.readAll(ctx, store, source); err == nil && r.copyState(j).Damage.Unnoted {
 		return full
 	}
 	return err
+}
+
+// readAll verifies all data of a source, and records the result. Damage is not an error.
+func (r *Runner) readAll(ctx context.Context, store *Store, source string) (verdicts, error) {
+	result, err := store.Verify(ctx, remote.VerifyOptions{Medium: source, ReadData: true})
+	if err != nil && len(result.Copies) == 0 {
+		return nil, err
+	}
+	found := verdictsOf(result, true)
+	_, err = reconcile(ctx, r.cat, r.cat.State(), store, source, found)
+	return found, err
 }
 
 // verdictsOf returns what a verification has proved. Only one that read all data proves a copy intact.
@@ -125,7 +144,7 @@ func verdictsOf(result remote.VerifyResult, readData bool) verdicts {
 	found := verdicts{}
 	for _, c := range result.Copies {
 		if c.Damaged || c.Archived || readData {
-			found[c.ID] = c
+			found[c.ID] = verdict{damaged: c.Damaged, archived: c.Archived, settled: readData && (!c.Damaged || !result.Unnoted)}
 		}
 	}
 	return found

@@ -108,16 +108,13 @@ func keptGroups(rules []settings.Rule, groups []*group) map[string]bool {
 // the medium's own schedule, so a medium that changes its rule loses no history.
 type policy struct{ rule, keep string }
 
-// policiesOf returns the retention of this cluster's media at a remote, by their sources. There is
-// none while the store takes a damaged copy for intact, since only its group might be kept.
+// policiesOf returns the retention of this cluster's media at a remote, by their sources.
 func policiesOf(st *catalog.State, remote string) map[string]policy {
 	policies := map[string]policy{}
 	for key, c := range st.RemoteCopies {
 		rule, ruled := st.RemoteRules[c.Rule]
 		switch source := sourceName(st.Cluster.ID, key.Medium); {
 		case key.Remote != remote:
-		case c.Damage.Unnoted != "":
-			return nil
 		case c.Scheduled:
 			policies[source] = policy{keep: c.Keep}
 		case ruled && !rule.Paused && rule.Remote == remote:
@@ -135,6 +132,7 @@ func (l Listing) expiredUnder(policies map[string]policy) (out []Copy, err error
 		keep string
 	}
 	groups, kept := groupsOf(l.media), map[retention]map[string]bool{}
+	newest := l.newestGroups(policies)
 	for _, h := range l.media {
 		p := policies[h.source]
 		rules, err := settings.ParseSchedule(p.keep)
@@ -146,12 +144,38 @@ func (l Listing) expiredUnder(policies map[string]policy) (out []Copy, err error
 			if kept[key] == nil {
 				kept[key] = keptGroups(rules, groups[key.series])
 			}
-			if !kept[key][c.Meta.Member.ID] {
+			if id := c.Meta.Member.ID; !kept[key][id] && !newest[id] {
 				out = append(out, c)
 			}
 		}
 	}
 	return out, nil
+}
+
+// newestGroups returns the IDs of the groups that hold the newest intact copy of a current member. Even
+// if no group is complete, each medium can then be restored with the others of its instant.
+func (l Listing) newestGroups(policies map[string]policy) map[string]bool {
+	ids := map[string]bool{}
+	for _, h := range l.media {
+		p, current := policies[h.source]
+		intact := filter(h.copies, func(c Copy) bool { return c.Meta.Scheduled && c.Meta.Rule == p.rule && c.Restorable() == nil })
+		if current && len(intact) > 0 {
+			ids[intact[len(intact)-1].Meta.Member.ID] = true
+		}
+	}
+	delete(ids, "")
+	return ids
+}
+
+// unaffectedBy returns the copies whose retention does not depend on which copies of a medium are intact.
+func unaffectedBy(h history, copies []Copy) []Copy {
+	shared := map[series]bool{}
+	for _, c := range h.copies {
+		if c.Meta.Member.Size > 0 {
+			shared[c.series()] = true
+		}
+	}
+	return filter(copies, func(c Copy) bool { return c.Medium != h.source && !shared[c.series()] })
 }
 
 // awaitsGroup reports whether other copies of a job's group are still expected to arrive.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
 )
 
 // storeOf lists a store with successive groups of the rule "r". Each is written HOUR:MEDIA, with a letter
@@ -99,6 +100,8 @@ func TestRetentionKeepsGroups(t *testing.T) {
 		{"interrupted", "1:ab 2:a-", policy{"r", "daily=1"}, ""},
 		{"damaged", "1:ab 2:aB", policy{"r", "daily=1"}, ""},
 		{"a medium keeps failing", "1:ab 2:a- 3:a- 4:a-", policy{"r", "daily=1"}, "a@2"},
+		{"no group is complete", "1:ab- 2:a-- 3:a--", policy{"r", "daily=1"}, ""},
+		{"a medium has left", "1:ac- 2:a-- 3:a--", policy{"r", "daily=1"}, "a@1"},
 		{"a day ended badly", "21:ab 22:ab 23:a- 25:ab", policy{"r", "daily=2"}, "a@1 b@1"},
 		{"copies of another rule", "1:ab 2:ab", policy{"new", "daily=1"}, ""},
 	} {
@@ -131,5 +134,35 @@ func TestDueRules(t *testing.T) {
 		if got := len(dueRules(st, now)) > 0; got != c.want {
 			t.Errorf("%s: due is %v", c.name, got)
 		}
+	}
+}
+
+func TestRuleRetries(t *testing.T) {
+	now := monday.Add(3 * time.Hour)
+	for _, c := range []struct {
+		name    string
+		retries uint
+		record  catalog.RemoteCopy
+		want    bool
+	}{
+		{"failed twice", 1, catalog.RemoteCopy{Error: "x"}, true},
+		{"failed three times", 2, catalog.RemoteCopy{Error: "x"}, false},
+		{"the store is full", 0, catalog.RemoteCopy{Error: "x", Lasting: true}, false},
+		{"a new medium", maxRetries, catalog.RemoteCopy{Since: now}, true},
+	} {
+		c.record.Rule = "r"
+		st := &catalog.State{
+			RemoteRules:  map[string]catalog.RemoteRule{"r": {Name: "r", Keep: "daily=1", State: catalog.RuleState{Last: monday, Retries: c.retries}}},
+			RemoteCopies: map[catalog.RemoteCopyKey]catalog.RemoteCopy{{}: c.record},
+		}
+		if got := len(dueRules(st, now)) > 0; got != c.want {
+			t.Errorf("%s: due is %v", c.name, got)
+		}
+	}
+}
+
+func TestNoGroupsWithOlderServers(t *testing.T) {
+	if g := mediaset.CopyGroup(catalog.Cluster{Level: catalog.LevelRules - 1}, "r", 2, nil); g.ID != "" {
+		t.Errorf("got the group %+v", g)
 	}
 }

@@ -89,12 +89,16 @@ func (r *Runner) startScheduled(ctx context.Context, st *catalog.State) error {
 }
 
 func (r *Runner) forgetJobs(ctx context.Context, st *catalog.State, now time.Time) error {
+	unfinished, err := unfinishedRestores(ctx, r.cat, st)
+	if err != nil {
+		return err
+	}
 	keep := keepEnded
 	if len(st.RemoteJobs) > manyJobs {
 		keep = keepBriefly
 	}
 	for id, j := range st.RemoteJobs {
-		if resumable(j) && now.Sub(j.Ended) < keepResumable {
+		if resumable(j) && unfinished[id] != "" {
 			continue
 		}
 		if !j.Active() && (j.Scheduled && j.Error == "" || now.Sub(j.Ended) > keep) {

@@ -105,13 +105,17 @@ func (p *publisher) open(ctx context.Context) (err error) {
 	return err
 }
 
-// updateLeases renews the leases of restores that run or wait, and releases those of ended ones.
+// updateLeases renews the leases of unfinished restores, and releases those of the others.
 func (p *publisher) updateLeases(ctx context.Context, st *catalog.State) error {
+	unfinished, err := unfinishedRestores(ctx, p.cat, st)
+	if err != nil {
+		return err
+	}
 	maps.DeleteFunc(p.leases, func(id string, _ time.Time) bool { return st.RemoteJobs[id].ID == "" })
 	for id, j := range st.RemoteJobs {
 		renewed, seen := p.leases[id]
 		due, update, next := time.Since(renewed) > renewEvery, (*remote.Remote).Lease, time.Now()
-		if !j.Active() {
+		if unfinished[id] == "" {
 			due, update, next = !seen || !renewed.IsZero(), (*remote.Remote).Release, time.Time{}
 		}
 		if j.Kind != catalog.JobRestore || j.Remote != p.remote.Name || !due {

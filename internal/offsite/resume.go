@@ -10,12 +10,36 @@ import (
 	"github.com/atollstore/atoll/internal/settings"
 )
 
-// keepResumable is how long the job of a failed restore, and so its position, is kept.
-const keepResumable = 30 * 24 * time.Hour
-
 // resumable reports whether a job is a restore that failed after it had made progress.
 func resumable(j catalog.RemoteJob) bool {
 	return j.Kind == catalog.JobRestore && !j.Active() && j.Error != "" && !j.Cancel && j.Position != ""
+}
+
+// unfinishedRestores returns the IDs of the copies that restores still need, by job. A failed restore
+// needs its copy while its incomplete medium exists.
+func unfinishedRestores(ctx context.Context, cat *catalog.Catalog, st *catalog.State) (map[string]string, error) {
+	copies := map[string]string{}
+	var failed []catalog.RemoteJob
+	var ids []atoll.MediumID
+	for id, j := range st.RemoteJobs {
+		switch {
+		case j.Kind != catalog.JobRestore:
+		case j.Active():
+			copies[id] = j.CopyID
+		case j.Error != "" && !j.Cancel:
+			failed, ids = append(failed, j), append(ids, j.Medium)
+		}
+	}
+	if len(failed) == 0 {
+		return copies, nil
+	}
+	media, err := cat.MediaOf(ctx, ids)
+	for _, j := range failed {
+		if rec := media[j.Medium]; rec.State == catalog.MediumLive && settings.Incomplete.Of(rec) != "" {
+			copies[j.ID] = j.CopyID
+		}
+	}
+	return copies, err
 }
 
 // ResumeRestore restarts the failed job that restored want's copy into want's medium, with want's

@@ -1,33 +1,167 @@
 package offsite
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/remote"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
-// applyRetention deletes a medium's expired copies and frees their space. The new copy is good
-// even if that fails, so a failure is only shown.
-func (r *Runner) applyRetention(ctx context.Context, store *Store, rec catalog.Medium, j *job) {
-	spare := func(id string) bool { return id == j.CopyID || beingRead(r.cat.State(), id) }
-	err := retain(ctx, store, sourceName(r.cat.State().Cluster.ID, rec.ID), policiesOf(r.cat.State(), j.Remote), spare)
-	if err == nil || ctx.Err() != nil {
+// retentionPass deletes expired copies and frees their space. It applies to the medium of its job, or
+// to all media if the job has none or the medium has copies in groups.
+type retentionPass struct {
+	*Runner
+	store *Store
+	job   *job
+	// mayRead allows the pass to read all data of the media that have unnoted damage. Otherwise it
+	// leaves their series alone, since it might keep only a damaged group.
+	mayRead bool
+
+	before  *catalog.State // before precedes the listing, which lacks the notes that were stored later.
+	failure error
+}
+
+// run goes on after the failure of a medium, and returns the first.
+func (p *retentionPass) run(ctx context.Context) error {
+	p.before = p.cat.State()
+	if err := p.thinAll(ctx); err != nil {
+		p.fail(ctx, p.job.Medium, err)
+	}
+	return p.failure
+}
+
+func (p *retentionPass) thinAll(ctx context.Context) error {
+	list, err := p.list(ctx)
+	if err != nil {
+		return err
+	}
+	old, err := p.expiredBySource(ctx, list)
+	if err != nil {
+		return err
+	}
+	for _, h := range list.media {
+		id, state := p.recordOf(h)
+		if err := p.thin(ctx, old[h.source], state); errors.Is(err, atoll.ErrUnreachable) || ctx.Err() != nil {
+			return cmp.Or(err, ctx.Err())
+		} else if err != nil {
+			p.fail(ctx, id, fmt.Errorf("%q: %w", state.Name, err))
+		}
+	}
+	return nil
+}
+
+func (p *retentionPass) list(ctx context.Context) (Listing, error) {
+	if p.job.Medium != 0 {
+		list, err := p.store.Listing(ctx, sourceName(p.cat.State().Cluster.ID, p.job.Medium))
+		if err != nil || !slices.ContainsFunc(list.Copies(), func(c Copy) bool { return c.Meta.Member.ID != "" }) {
+			return list, err
+		}
+	}
+	return p.store.Listing(ctx, "")
+}
+
+// recordOf returns zero values for a medium of another cluster.
+func (p *retentionPass) recordOf(h history) (atoll.MediumID, catalog.RemoteCopy) {
+	st := p.cat.State()
+	if id, ours := h.idIn(st.Cluster.ID.String()); ours {
+		return id, st.RemoteCopies[catalog.RemoteCopyKey{Medium: id, Remote: p.job.Remote}]
+	}
+	return 0, catalog.RemoteCopy{}
+}
+
+// expiredBySource returns the copies that neither retention, unnoted damage nor a restore keeps.
+func (p *retentionPass) expiredBySource(ctx context.Context, list Listing) (map[string][]Copy, error) {
+	unknown := filter(list.media, func(h history) bool { return !p.learnDamage(ctx, h) })
+	old, err := list.expiredUnder(policiesOf(p.cat.State(), p.job.Remote))
+	if err != nil {
+		return nil, err
+	}
+	for _, h := range unknown {
+		old = unaffectedBy(h, old)
+	}
+	restores, err := unfinishedRestores(ctx, p.cat, p.cat.State())
+	needed, bySource := map[string]bool{p.job.CopyID: true}, map[string][]Copy{}
+	for _, id := range restores {
+		needed[id] = true
+	}
+	for _, c := range filter(old, func(c Copy) bool { return !needed[c.ID] }) {
+		bySource[c.Medium] = append(bySource[c.Medium], c)
+	}
+	return bySource, err
+}
+
+// learnDamage marks the copies in h whose damage the store has no note of, and reports whether all are known.
+func (p *retentionPass) learnDamage(ctx context.Context, h history) bool {
+	id, state := p.recordOf(h)
+	before := p.before.RemoteCopies[catalog.RemoteCopyKey{Medium: id, Remote: p.job.Remote}]
+	if !state.Damage.Unnoted && !before.Damage.Unnoted {
+		return true
+	}
+	if !p.mayRead {
+		p.job.note("retention of %s and its groups waits for a verification", state.Name)
+		return false
+	}
+	found, err := p.readAll(ctx, p.store, h.source)
+	if err != nil {
+		p.fail(ctx, id, fmt.Errorf("verify %q: %w", state.Name, err))
+		return false
+	}
+	for i, c := range h.copies {
+		h.copies[i].Damaged = c.Damaged || found[c.ID].damaged
+	}
+	return true
+}
+
+// thin deletes the expired copies of one medium, unless they are in use.
+func (p *retentionPass) thin(ctx context.Context, old []Copy, state catalog.RemoteCopy) (err error) {
+	thinned := false
+	for _, c := range old {
+		var leased bool
+		if leased, err = p.store.Leased(ctx, c.ID); err == nil && !leased && c.ID != state.Last.ID && !beingRead(p.cat.State(), c.ID) {
+			thinned, err = true, p.store.Forget(ctx, c.ID)
+		}
+		if err != nil {
+			break
+		}
+	}
+	if !thinned {
+		return err
+	}
+	_, failed := p.store.Prune(ctx, remote.PruneOptions{Medium: old[0].Medium})
+	if state.Damage.Copies > 0 || errors.Is(failed, atoll.ErrCorrupt) {
+		p.recordDamage(ctx, p.store, old[0].Medium)
+	}
+	return cmp.Or(err, failed)
+}
+
+// fail shows an error in a medium's record, unless that already shows one.
+func (p *retentionPass) fail(ctx context.Context, id atoll.MediumID, cause error) {
+	failure := fmt.Errorf("old copies were not deleted: %w", cause)
+	if p.failure = cmp.Or(p.failure, failure); id == 0 || ctx.Err() != nil {
 		return
 	}
-	text := fmt.Sprintf("old copies were not deleted: %v", err)
-	j.note("%s", text)
-	if _, err := r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) { c.Error = text }); err != nil {
-		r.opts.Log.Warn(text, "name", rec.Name, "remote", j.Remote)
+	rec, err := p.cat.Medium(ctx, id)
+	if err == nil {
+		_, err = p.cat.UpdateRemoteCopy(ctx, rec, p.job.Remote, func(c *catalog.RemoteCopy) {
+			if c.Error == "" {
+				c.Error, c.Lasting = failure.Error(), true
+			}
+		})
+	}
+	if err != nil {
+		p.opts.Log.Warn("old copies not deleted", "remote", p.job.Remote, "err", cause)
 	}
 }
 
-// beingRead reports whether a job of this cluster needs a copy. Unlike a lease, that can be known
-// when the store is full.
+// beingRead reports whether an active job of this cluster needs a copy. Unlike a lease, that can be
+// known when the store is full.
 func beingRead(st *catalog.State, id string) bool {
 	for _, j := range st.RemoteJobs {
 		if j.CopyID == id && j.Active() {
@@ -35,41 +169,6 @@ func beingRead(st *catalog.State, id string) bool {
 		}
 	}
 	return false
-}
-
-// retain applies the retention of one medium. If that has copies in groups, it applies that of all media.
-func retain(ctx context.Context, store *Store, source string, policies map[string]policy, spare func(id string) bool) error {
-	list, err := store.Listing(ctx, source)
-	if err == nil && slices.ContainsFunc(list.Copies(), func(c Copy) bool { return c.Meta.Member.ID != "" }) {
-		list, err = store.Listing(ctx, "")
-	}
-	if err != nil {
-		return err
-	}
-	old, err := list.expiredUnder(policies)
-	if err != nil {
-		return err
-	}
-	var thinned []string
-	for _, c := range old {
-		leased, err := store.Leased(ctx, c.ID)
-		if err != nil {
-			return err
-		}
-		if leased || spare(c.ID) {
-			continue
-		}
-		if err := store.Forget(ctx, c.ID); err != nil {
-			return err
-		}
-		thinned = append(thinned, c.Medium)
-	}
-	for _, source := range slices.Compact(thinned) {
-		if _, err := store.Prune(ctx, remote.PruneOptions{Medium: source}); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // expired returns the scheduled copies of one medium, given the oldest first, that no rule keeps.

@@ -23,6 +23,8 @@ const (
 	ruleLimit = 30 * time.Minute
 	// A rule that has missed a medium runs again after this fraction of its interval, at least after a minute.
 	retriesPerInterval = 24
+	// Each retry doubles that pause. After maxRetries it exceeds the interval.
+	maxRetries = 5
 	// stuckAfter is the number of failures in a row after which a copy no longer holds up the next group.
 	stuckAfter = 4
 )
@@ -65,16 +67,32 @@ func (r *Runner) followRules(ctx context.Context) {
 // holdsUp reports whether the next group of a job's series has to wait for the job.
 func holdsUp(j catalog.RemoteJob) bool { return j.Scheduled && j.Active() && j.Failures < stuckAfter }
 
+// rulesBehind returns the rules that have got a new medium since their last run, and those that have
+// missed one that another run might copy.
+func rulesBehind(st *catalog.State) (joined, missed map[string]bool) {
+	joined, missed = map[string]bool{}, map[string]bool{}
+	for name, rule := range st.RemoteRules {
+		missed[name] = rule.State.Partial
+	}
+	for _, c := range st.RemoteCopies {
+		switch {
+		case c.Trashed || c.Error != "" && c.Lasting:
+		case c.Since.After(st.RemoteRules[c.Rule].State.Last):
+			joined[c.Rule] = true
+		case c.Error != "" || c.Last.Version == 0:
+			missed[c.Rule] = true
+		}
+	}
+	return joined, missed
+}
+
 // dueRules returns the rules that should copy their media now.
 func dueRules(st *catalog.State, now time.Time) []catalog.RemoteRule {
-	busy, behind := map[string]bool{}, map[string]bool{}
+	busy := map[string]bool{}
 	for _, j := range st.RemoteJobs {
 		busy[j.Rule] = busy[j.Rule] || holdsUp(j)
 	}
-	for _, c := range st.RemoteCopies {
-		joined := c.Since.After(st.RemoteRules[c.Rule].State.Last)
-		behind[c.Rule] = behind[c.Rule] || !c.Trashed && (c.Error != "" || c.Last.Version == 0 || joined)
-	}
+	joined, missed := rulesBehind(st)
 	return filter(st.RulesFor(""), func(rule catalog.RemoteRule) bool {
 		periods, err := settings.ParseSchedule(rule.Keep)
 		if err != nil || rule.Paused || busy[rule.Name] {
@@ -84,7 +102,8 @@ func dueRules(st *catalog.State, now time.Time) []catalog.RemoteRule {
 		if last.Sub(now) > maxClockSkew || slices.ContainsFunc(periods, func(p settings.Rule) bool { return last.Before(p.Period(now)) }) {
 			return true
 		}
-		return (behind[rule.Name] || rule.State.Partial) && now.Sub(last) >= max(settings.Interval(periods)/retriesPerInterval, time.Minute)
+		pause := max(settings.Interval(periods)/retriesPerInterval, time.Minute)
+		return joined[rule.Name] && now.Sub(last) >= pause || missed[rule.Name] && now.Sub(last) >= pause<<rule.State.Retries
 	})
 }
 
@@ -93,11 +112,15 @@ func (r *Runner) runRule(ctx context.Context, rule catalog.RemoteRule) error {
 	if err := AssignRules(ctx, r.cat); err != nil { // The media that have records are copied nevertheless.
 		r.opts.Log.Warn("not all media assigned to their rules", "err", err)
 	}
+	var retries uint
+	if _, missed := rulesBehind(r.cat.State()); missed[rule.Name] {
+		retries = min(rule.State.Retries+1, maxRetries)
+	}
 	_, err := r.cat.UpdateRemoteRule(ctx, rule.Name, func(now *catalog.RemoteRule) error {
 		if now.Paused || !now.State.Last.Equal(rule.State.Last) {
 			return errTaken
 		}
-		now.State.Last, now.State.Partial = time.Now().UTC(), true
+		now.State.Last, now.State.Partial, now.State.Retries = time.Now().UTC(), true, retries
 		return nil
 	})
 	if err == nil {
@@ -142,7 +165,7 @@ func (r *Runner) startGroup(ctx context.Context, rule catalog.RemoteRule) (failu
 		return err
 	}
 	versions, errs := r.opts.Control.SnapshotAvailable(ctx, writable, "for remote "+rule.Remote, map[string]string{PropMadeFor: rule.Remote})
-	group := mediaset.CopyGroup(rule.Name, size, versions)
+	group := mediaset.CopyGroup(st.Cluster, rule.Name, size, versions)
 	if group.ID == "" {
 		failure = errors.New("its media could not take versions at one instant, and are copied separately; split the rule")
 	}
@@ -171,7 +194,7 @@ func (r *Runner) startMember(ctx context.Context, rule catalog.RemoteRule, group
 	if failure == nil {
 		return nil
 	}
-	_, err := r.cat.UpdateRemoteCopy(ctx, rec, rule.Remote, func(c *catalog.RemoteCopy) { c.Error = failure.Error() })
+	_, err := r.cat.UpdateRemoteCopy(ctx, rec, rule.Remote, func(c *catalog.RemoteCopy) { c.Error, c.Lasting = failure.Error(), false })
 	return errors.Join(fmt.Errorf("%q is left out: %w", rec.Name, failure), err)
 }
 

@@ -82,35 +82,35 @@ func (r *Runner) freeSpace(ctx context.Context, store *Store, j *job) error {
 		_, failed := store.Prune(ctx, remote.PruneOptions{Medium: source})
 		err = errors.Join(err, failed)
 	}
-	return errors.Join(err, r.retainNow(ctx, store, j))
+	if r.copyState(j).Keep == "" {
+		return err
+	}
+	pass := retentionPass{Runner: r, store: store, job: j}
+	return errors.Join(err, pass.run(ctx))
 }
 
-// retainNow applies the retention of a job's medium without a new copy.
-func (r *Runner) retainNow(ctx context.Context, store *Store, j *job) error {
-	state := r.copyState(j)
-	if state.Keep == "" {
-		return nil
-	}
-	source := sourceName(r.cat.State().Cluster.ID, j.Medium)
-	err := retain(ctx, store, source, policiesOf(r.cat.State(), j.Remote), func(id string) bool { return id == state.Last.ID || beingRead(r.cat.State(), id) })
-	if state.Damage.Copies > 0 {
-		r.recordDamage(ctx, store, source)
-	}
-	return err
-}
-
-// startRetention adds a job for each medium whose retention has changed.
+// startRetention adds one job for each remote at which retention is due. It waits for an earlier
+// one, which may have missed the change.
 func (r *Runner) startRetention(ctx context.Context, st *catalog.State) error {
+	running, added := map[string]bool{}, map[string]bool{}
+	for _, j := range st.RemoteJobs {
+		if j.Kind == catalog.JobPrune && j.Scheduled && j.Active() {
+			running[j.Remote] = true
+		}
+	}
 	for key, c := range st.RemoteCopies {
-		if !c.KeepChanged {
+		if !c.RetentionDue || running[key.Remote] {
 			continue
 		}
 		rec, err := r.cat.Medium(ctx, key.Medium)
-		if err == nil {
-			_, err = r.cat.AddRemoteJob(ctx, catalog.RemoteJob{Kind: catalog.JobPrune, Remote: key.Remote, Medium: key.Medium, Name: c.Name, Scheduled: true})
+		if err == nil && !added[key.Remote] {
+			added[key.Remote] = true
+			_, err = r.cat.AddRemoteJob(ctx, catalog.RemoteJob{Kind: catalog.JobPrune, Remote: key.Remote, Scheduled: true})
 		}
 		if err == nil {
-			_, err = r.cat.UpdateRemoteCopy(ctx, rec, key.Remote, func(now *catalog.RemoteCopy) { now.KeepChanged = now.Keep != c.Keep })
+			_, err = r.cat.UpdateRemoteCopy(ctx, rec, key.Remote, func(now *catalog.RemoteCopy) {
+				now.RetentionDue = now.Keep != c.Keep || now.Damage.Unnoted && !c.Damage.Unnoted
+			})
 		}
 		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 			return err
@@ -119,11 +119,13 @@ func (r *Runner) startRetention(ctx context.Context, st *catalog.State) error {
 	return nil
 }
 
-// runPrune runs a job that frees space. A scheduled one applies a changed retention.
+// runPrune runs a job that frees space. A scheduled one applies retention.
 func (r *Runner) runPrune(ctx context.Context, store *Store, j *job) (err error) {
 	if j.Scheduled {
-		err = r.retainNow(ctx, store, j)
-	} else if err = prune(ctx, store, j); err == nil {
+		pass := retentionPass{Runner: r, store: store, job: j, mayRead: true}
+		return pass.run(ctx)
+	}
+	if err = prune(ctx, store, j); err == nil {
 		err = noteUnfinished(ctx, store, j)
 	}
 	if errors.Is(err, atoll.ErrCorrupt) {

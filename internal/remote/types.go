@@ -148,6 +148,8 @@ type VerifyResult struct {
 	Problems []string
 	// Objects and Bytes count the data objects that the copies need.
 	Objects, Bytes int64
+	// Unnoted says that not all damage could be noted in the store.
+	Unnoted bool
 }
 
 // PruneOptions configure Remote.Prune.

@@ -49,6 +49,7 @@ func (r *Remote) Verify(ctx context.Context, o VerifyOptions) (VerifyResult, err
 	}
 	err = fmt.Errorf("%d of %d copies are damaged (%s): %w", v.damagedCopies, len(v.result.Copies), v.result.Problems[0], atoll.ErrCorrupt)
 	if v.markErr != nil {
+		v.result.Unnoted = true
 		err = fmt.Errorf("%w; that could not be noted in the store, so new copies may be damaged too: %v", err, v.markErr)
 	}
 	return v.result, err

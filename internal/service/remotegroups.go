@@ -40,7 +40,7 @@ func (b *Backend) wantTogether(ctx context.Context, remote string, names []strin
 		if err != nil {
 			return err
 		}
-		group := mediaset.CopyGroup(series, len(media), versions)
+		group := mediaset.CopyGroup(b.cat.State().Cluster, series, len(media), versions)
 		for i, rec := range media {
 			_, err := b.cat.UpdateRemoteCopy(ctx, rec, remote, func(c *catalog.RemoteCopy) { c.Wanted, c.WantedGroup = versions[i].Number, group })
 			if err != nil {
@@ -55,7 +55,7 @@ func (b *Backend) wantTogether(ctx context.Context, remote string, names []strin
 // if the rule's other media have copies of the same instant. The jobs in current copy the present
 // state, for which made are the new versions.
 func joinSeries(st *catalog.State, jobs []catalog.RemoteJob, current map[int]bool, made []*atollv1.Version) {
-	group := mediaset.CopyGroup("", 0, made)
+	group := mediaset.CopyGroup(st.Cluster, "", 0, made)
 	for i, j := range jobs {
 		if rule, ruled := st.RuleOf(j.Remote, j.Name); ruled {
 			if current[i] {
