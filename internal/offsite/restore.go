@@ -51,6 +51,9 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 }
 
 func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Medium, c Copy) error {
+	if j.Versions {
+		return r.fillVersions(ctx, store, j, rec, c)
+	}
 	// The medium was made for this job, so whatever it holds is of this copy.
 	pages, err := ingest.WritePages(ctx, r.opts.Media, rec, c.Meta.Layout, ingest.WriteOptions{Resume: true})
 	if errors.Is(err, mediaset.ErrMoved) {

@@ -12,7 +12,7 @@ import (
 
 // resumable reports whether a job is a restore that failed after it had made progress.
 func resumable(j catalog.RemoteJob) bool {
-	return j.Kind == catalog.JobRestore && !j.Active() && j.Error != "" && !j.Cancel && j.Position != ""
+	return j.Kind == catalog.JobRestore && !j.Active() && j.Error != "" && !j.Cancel && (j.Position != "" || j.Versions)
 }
 
 // unfinishedRestores returns the IDs of the copies that restores still need, by job. A failed restore
@@ -46,7 +46,8 @@ func unfinishedRestores(ctx context.Context, cat *catalog.Catalog, st *catalog.S
 // remote and rate. It returns ErrNotExist if there is none.
 func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.RemoteJob) (catalog.RemoteJob, error) {
 	for id, failed := range cat.State().RemoteJobs {
-		if failed.Medium != want.Medium || failed.CopyID != want.CopyID || !failed.Active() && !resumable(failed) {
+		same := failed.Medium == want.Medium && failed.CopyID == want.CopyID && failed.Versions == want.Versions
+		if !same || !failed.Active() && !resumable(failed) {
 			continue
 		}
 		primary := Primary(ctx, cat, want.Medium)

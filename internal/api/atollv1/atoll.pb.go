@@ -11193,6 +11193,7 @@ type RemoteTasks struct {
 	Notes         []string               `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`                                // what was left out or changed; of PruneRemote, the deleted copies
 	Omitted       int32                  `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"`                           // copies that a restore of everything could not take
 	OmittedCode   string                 `protobuf:"bytes,4,opt,name=omitted_code,json=omittedCode,proto3" json:"omitted_code,omitempty"` // why, as an ErrorDetail.code; damage takes precedence
+	Cluster       *RestoredCluster       `protobuf:"bytes,240,opt,name=cluster,proto3" json:"cluster,omitempty"`                          // set by a restore of everything
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11255,6 +11256,98 @@ func (x *RemoteTasks) GetOmittedCode() string {
 	return ""
 }
 
+func (x *RemoteTasks) GetCluster() *RestoredCluster {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+// RestoredCluster says what a restore has created besides media.
+type RestoredCluster struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`     // the cluster whose description was taken; empty if none was
+	Time          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"` // when that description was stored
+	Users         []string               `protobuf:"bytes,3,rep,name=users,proto3" json:"users,omitempty"`
+	Directories   int32                  `protobuf:"varint,4,opt,name=directories,proto3" json:"directories,omitempty"`
+	Rules         []string               `protobuf:"bytes,5,rep,name=rules,proto3" json:"rules,omitempty"`      // these are paused
+	Omitted       int32                  `protobuf:"varint,6,opt,name=omitted,proto3" json:"omitted,omitempty"` // failures; RemoteTasks.notes and omitted_code say why
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoredCluster) Reset() {
+	*x = RestoredCluster{}
+	mi := &file_atoll_proto_msgTypes[169]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoredCluster) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoredCluster) ProtoMessage() {}
+
+func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[169]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoredCluster.ProtoReflect.Descriptor instead.
+func (*RestoredCluster) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{169}
+}
+
+func (x *RestoredCluster) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RestoredCluster) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *RestoredCluster) GetUsers() []string {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *RestoredCluster) GetDirectories() int32 {
+	if x != nil {
+		return x.Directories
+	}
+	return 0
+}
+
+func (x *RestoredCluster) GetRules() []string {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *RestoredCluster) GetOmitted() int32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
 type AddRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
@@ -11265,7 +11358,7 @@ type AddRemoteRequest struct {
 
 func (x *AddRemoteRequest) Reset() {
 	*x = AddRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11277,7 +11370,7 @@ func (x *AddRemoteRequest) String() string {
 func (*AddRemoteRequest) ProtoMessage() {}
 
 func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11290,7 +11383,7 @@ func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
 func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *AddRemoteRequest) GetRemote() *Remote {
@@ -11317,7 +11410,7 @@ type CheckRemoteRequest struct {
 
 func (x *CheckRemoteRequest) Reset() {
 	*x = CheckRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11329,7 +11422,7 @@ func (x *CheckRemoteRequest) String() string {
 func (*CheckRemoteRequest) ProtoMessage() {}
 
 func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11342,7 +11435,7 @@ func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *CheckRemoteRequest) GetRemote() *Remote {
@@ -11367,7 +11460,7 @@ type CheckRemoteResponse struct {
 
 func (x *CheckRemoteResponse) Reset() {
 	*x = CheckRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11379,7 +11472,7 @@ func (x *CheckRemoteResponse) String() string {
 func (*CheckRemoteResponse) ProtoMessage() {}
 
 func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11392,7 +11485,7 @@ func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
 func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 type ListRemotesRequest struct {
@@ -11403,7 +11496,7 @@ type ListRemotesRequest struct {
 
 func (x *ListRemotesRequest) Reset() {
 	*x = ListRemotesRequest{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11415,7 +11508,7 @@ func (x *ListRemotesRequest) String() string {
 func (*ListRemotesRequest) ProtoMessage() {}
 
 func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11428,7 +11521,7 @@ func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 type ListRemotesResponse struct {
@@ -11442,7 +11535,7 @@ type ListRemotesResponse struct {
 
 func (x *ListRemotesResponse) Reset() {
 	*x = ListRemotesResponse{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11454,7 +11547,7 @@ func (x *ListRemotesResponse) String() string {
 func (*ListRemotesResponse) ProtoMessage() {}
 
 func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11467,7 +11560,7 @@ func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *ListRemotesResponse) GetRemotes() []*Remote {
@@ -11501,7 +11594,7 @@ type SetRemoteRateRequest struct {
 
 func (x *SetRemoteRateRequest) Reset() {
 	*x = SetRemoteRateRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11513,7 +11606,7 @@ func (x *SetRemoteRateRequest) String() string {
 func (*SetRemoteRateRequest) ProtoMessage() {}
 
 func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11526,7 +11619,7 @@ func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *SetRemoteRateRequest) GetName() string {
@@ -11553,7 +11646,7 @@ type RemoveRemoteRequest struct {
 
 func (x *RemoveRemoteRequest) Reset() {
 	*x = RemoveRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11565,7 +11658,7 @@ func (x *RemoveRemoteRequest) String() string {
 func (*RemoveRemoteRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11578,7 +11671,7 @@ func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *RemoveRemoteRequest) GetName() string {
@@ -11603,7 +11696,7 @@ type RemoveRemoteResponse struct {
 
 func (x *RemoveRemoteResponse) Reset() {
 	*x = RemoveRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11615,7 +11708,7 @@ func (x *RemoveRemoteResponse) String() string {
 func (*RemoveRemoteResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11628,7 +11721,7 @@ func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 type CopyToRemoteRequest struct {
@@ -11642,7 +11735,7 @@ type CopyToRemoteRequest struct {
 
 func (x *CopyToRemoteRequest) Reset() {
 	*x = CopyToRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11654,7 +11747,7 @@ func (x *CopyToRemoteRequest) String() string {
 func (*CopyToRemoteRequest) ProtoMessage() {}
 
 func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11667,7 +11760,7 @@ func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *CopyToRemoteRequest) GetRemote() string {
@@ -11704,7 +11797,7 @@ type SetRemoteScheduleRequest struct {
 
 func (x *SetRemoteScheduleRequest) Reset() {
 	*x = SetRemoteScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11716,7 +11809,7 @@ func (x *SetRemoteScheduleRequest) String() string {
 func (*SetRemoteScheduleRequest) ProtoMessage() {}
 
 func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11729,7 +11822,7 @@ func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *SetRemoteScheduleRequest) GetRemote() string {
@@ -11785,7 +11878,7 @@ type RemoteRule struct {
 
 func (x *RemoteRule) Reset() {
 	*x = RemoteRule{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11797,7 +11890,7 @@ func (x *RemoteRule) String() string {
 func (*RemoteRule) ProtoMessage() {}
 
 func (x *RemoteRule) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11810,7 +11903,7 @@ func (x *RemoteRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
 func (*RemoteRule) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *RemoteRule) GetName() string {
@@ -11887,7 +11980,7 @@ type UnprotectedMedia struct {
 
 func (x *UnprotectedMedia) Reset() {
 	*x = UnprotectedMedia{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11899,7 +11992,7 @@ func (x *UnprotectedMedia) String() string {
 func (*UnprotectedMedia) ProtoMessage() {}
 
 func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11912,7 +12005,7 @@ func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
 func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *UnprotectedMedia) GetCount() int32 {
@@ -11942,7 +12035,7 @@ type SetRemoteRuleRequest struct {
 
 func (x *SetRemoteRuleRequest) Reset() {
 	*x = SetRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11954,7 +12047,7 @@ func (x *SetRemoteRuleRequest) String() string {
 func (*SetRemoteRuleRequest) ProtoMessage() {}
 
 func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11967,7 +12060,7 @@ func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *SetRemoteRuleRequest) GetName() string {
@@ -12015,7 +12108,7 @@ type SetRemoteRuleResponse struct {
 
 func (x *SetRemoteRuleResponse) Reset() {
 	*x = SetRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12027,7 +12120,7 @@ func (x *SetRemoteRuleResponse) String() string {
 func (*SetRemoteRuleResponse) ProtoMessage() {}
 
 func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12040,7 +12133,7 @@ func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
@@ -12068,7 +12161,7 @@ type UpdateRemoteRuleRequest struct {
 
 func (x *UpdateRemoteRuleRequest) Reset() {
 	*x = UpdateRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12080,7 +12173,7 @@ func (x *UpdateRemoteRuleRequest) String() string {
 func (*UpdateRemoteRuleRequest) ProtoMessage() {}
 
 func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12093,7 +12186,7 @@ func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *UpdateRemoteRuleRequest) GetName() string {
@@ -12126,7 +12219,7 @@ type RemoveRemoteRuleRequest struct {
 
 func (x *RemoveRemoteRuleRequest) Reset() {
 	*x = RemoveRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12138,7 +12231,7 @@ func (x *RemoveRemoteRuleRequest) String() string {
 func (*RemoveRemoteRuleRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12151,7 +12244,7 @@ func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *RemoveRemoteRuleRequest) GetName() string {
@@ -12169,7 +12262,7 @@ type RemoveRemoteRuleResponse struct {
 
 func (x *RemoveRemoteRuleResponse) Reset() {
 	*x = RemoveRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12181,7 +12274,7 @@ func (x *RemoveRemoteRuleResponse) String() string {
 func (*RemoveRemoteRuleResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12194,7 +12287,7 @@ func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 type ListRemoteRulesRequest struct {
@@ -12205,7 +12298,7 @@ type ListRemoteRulesRequest struct {
 
 func (x *ListRemoteRulesRequest) Reset() {
 	*x = ListRemoteRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12217,7 +12310,7 @@ func (x *ListRemoteRulesRequest) String() string {
 func (*ListRemoteRulesRequest) ProtoMessage() {}
 
 func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12230,7 +12323,7 @@ func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 type ListRemoteRulesResponse struct {
@@ -12243,7 +12336,7 @@ type ListRemoteRulesResponse struct {
 
 func (x *ListRemoteRulesResponse) Reset() {
 	*x = ListRemoteRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12255,7 +12348,7 @@ func (x *ListRemoteRulesResponse) String() string {
 func (*ListRemoteRulesResponse) ProtoMessage() {}
 
 func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12268,7 +12361,7 @@ func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
@@ -12295,7 +12388,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12307,7 +12400,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12320,7 +12413,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -12348,7 +12441,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12360,7 +12453,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12373,7 +12466,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -12411,7 +12504,7 @@ type RemoteScrub struct {
 
 func (x *RemoteScrub) Reset() {
 	*x = RemoteScrub{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12423,7 +12516,7 @@ func (x *RemoteScrub) String() string {
 func (*RemoteScrub) ProtoMessage() {}
 
 func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12436,7 +12529,7 @@ func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteScrub.ProtoReflect.Descriptor instead.
 func (*RemoteScrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *RemoteScrub) GetOff() bool {
@@ -12487,7 +12580,7 @@ type SetRemoteScrubRequest struct {
 
 func (x *SetRemoteScrubRequest) Reset() {
 	*x = SetRemoteScrubRequest{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12499,7 +12592,7 @@ func (x *SetRemoteScrubRequest) String() string {
 func (*SetRemoteScrubRequest) ProtoMessage() {}
 
 func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12512,7 +12605,7 @@ func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScrubRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScrubRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *SetRemoteScrubRequest) GetName() string {
@@ -12565,7 +12658,7 @@ type RestoreLoss struct {
 
 func (x *RestoreLoss) Reset() {
 	*x = RestoreLoss{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12577,7 +12670,7 @@ func (x *RestoreLoss) String() string {
 func (*RestoreLoss) ProtoMessage() {}
 
 func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12590,7 +12683,7 @@ func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreLoss.ProtoReflect.Descriptor instead.
 func (*RestoreLoss) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *RestoreLoss) GetBytes() int64 {
@@ -12645,7 +12738,7 @@ type LostRange struct {
 
 func (x *LostRange) Reset() {
 	*x = LostRange{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12657,7 +12750,7 @@ func (x *LostRange) String() string {
 func (*LostRange) ProtoMessage() {}
 
 func (x *LostRange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12670,7 +12763,7 @@ func (x *LostRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostRange.ProtoReflect.Descriptor instead.
 func (*LostRange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *LostRange) GetOffset() int64 {
@@ -12699,7 +12792,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12711,7 +12804,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12724,7 +12817,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -12765,14 +12858,16 @@ type RestoreFromRemoteRequest struct {
 	At            *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`                                      // ignore versions that were made later
 	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"`                      // empty: as the original's
 	Rate          int64                  `protobuf:"varint,7,opt,name=rate,proto3" json:"rate,omitempty"`
-	Cluster       string                 `protobuf:"bytes,8,opt,name=cluster,proto3" json:"cluster,omitempty"` // take only copies from the cluster whose id begins with this
+	Cluster       string                 `protobuf:"bytes,8,opt,name=cluster,proto3" json:"cluster,omitempty"`                         // take only copies from the cluster whose id begins with this
+	Versions      bool                   `protobuf:"varint,240,opt,name=versions,proto3" json:"versions,omitempty"`                    // also restore each medium's earlier copies, as its versions
+	MediaOnly     bool                   `protobuf:"varint,241,opt,name=media_only,json=mediaOnly,proto3" json:"media_only,omitempty"` // with all: leave out users, rules and directories without media
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12784,7 +12879,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12797,7 +12892,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -12863,6 +12958,20 @@ func (x *RestoreFromRemoteRequest) GetCluster() string {
 	return ""
 }
 
+func (x *RestoreFromRemoteRequest) GetVersions() bool {
+	if x != nil {
+		return x.Versions
+	}
+	return false
+}
+
+func (x *RestoreFromRemoteRequest) GetMediaOnly() bool {
+	if x != nil {
+		return x.MediaOnly
+	}
+	return false
+}
+
 type PruneRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
@@ -12876,7 +12985,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12888,7 +12997,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12901,7 +13010,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -12955,7 +13064,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12967,7 +13076,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12980,7 +13089,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *MountRequest) GetName() string {
@@ -13038,7 +13147,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13050,7 +13159,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13063,7 +13172,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *MountInfo) GetName() string {
@@ -13111,7 +13220,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13123,7 +13232,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13136,7 +13245,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -13161,7 +13270,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13173,7 +13282,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13186,7 +13295,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 type ListMountsRequest struct {
@@ -13197,7 +13306,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13209,7 +13318,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13222,7 +13331,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 type ListMountsResponse struct {
@@ -13234,7 +13343,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13246,7 +13355,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13259,7 +13368,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -13278,7 +13387,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13290,7 +13399,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13303,7 +13412,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -13325,7 +13434,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13337,7 +13446,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13350,7 +13459,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -13401,7 +13510,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13413,7 +13522,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13426,7 +13535,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -13523,7 +13632,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13535,7 +13644,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13548,7 +13657,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -13574,7 +13683,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13586,7 +13695,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13599,7 +13708,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -13618,7 +13727,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13630,7 +13739,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13643,7 +13752,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -13661,7 +13770,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13673,7 +13782,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13686,7 +13795,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -13706,7 +13815,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13718,7 +13827,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13731,7 +13840,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -13799,7 +13908,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13811,7 +13920,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13824,7 +13933,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -13850,7 +13959,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13862,7 +13971,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13875,7 +13984,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -13940,7 +14049,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13952,7 +14061,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13965,7 +14074,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -14054,7 +14163,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14066,7 +14175,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14079,7 +14188,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -14100,7 +14209,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14112,7 +14221,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14125,7 +14234,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -14165,7 +14274,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14177,7 +14286,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14190,7 +14299,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *Client) GetProtocol() string {
@@ -14274,7 +14383,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14286,7 +14395,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14299,7 +14408,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *Mirror) GetName() string {
@@ -14436,7 +14545,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14448,7 +14557,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14461,7 +14570,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -14522,7 +14631,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14534,7 +14643,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14547,7 +14656,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -14566,7 +14675,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14578,7 +14687,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14591,7 +14700,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -14611,7 +14720,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14623,7 +14732,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14636,7 +14745,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -14664,7 +14773,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14676,7 +14785,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14689,7 +14798,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -14723,7 +14832,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14735,7 +14844,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14748,7 +14857,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -14774,7 +14883,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14786,7 +14895,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14799,7 +14908,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -14818,7 +14927,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14830,7 +14939,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14843,7 +14952,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -14863,7 +14972,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14875,7 +14984,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14888,7 +14997,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -14915,7 +15024,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14927,7 +15036,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14940,7 +15049,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -14966,7 +15075,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14978,7 +15087,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14991,7 +15100,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -15013,7 +15122,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15025,7 +15134,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15038,7 +15147,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -15079,7 +15188,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15091,7 +15200,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15104,7 +15213,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -15136,7 +15245,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15148,7 +15257,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15161,7 +15270,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -15227,7 +15336,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15239,7 +15348,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15252,7 +15361,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -15304,7 +15413,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15316,7 +15425,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15329,7 +15438,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -15387,7 +15496,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15399,7 +15508,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15412,7 +15521,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -15462,7 +15571,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15474,7 +15583,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15487,7 +15596,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -15526,7 +15635,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15538,7 +15647,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15551,7 +15660,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 type GetMirrorPagesRequest struct {
@@ -15568,7 +15677,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15580,7 +15689,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15593,7 +15702,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -15651,7 +15760,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15663,7 +15772,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15676,7 +15785,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -15721,7 +15830,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15733,7 +15842,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15746,7 +15855,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -15800,7 +15909,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15812,7 +15921,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15825,7 +15934,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -15846,7 +15955,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15858,7 +15967,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15871,7 +15980,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -15909,7 +16018,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15921,7 +16030,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15934,7 +16043,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -15992,7 +16101,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16004,7 +16113,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16017,7 +16126,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -16054,7 +16163,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16066,7 +16175,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16079,7 +16188,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *Key) GetKey() []byte {
@@ -16130,7 +16239,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16142,7 +16251,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16155,7 +16264,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -16205,7 +16314,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16217,7 +16326,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16230,7 +16339,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -16277,7 +16386,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16289,7 +16398,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16302,7 +16411,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -16365,7 +16474,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16377,7 +16486,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16390,7 +16499,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -16423,7 +16532,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16435,7 +16544,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16448,7 +16557,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{249}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -16466,7 +16575,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16478,7 +16587,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16491,7 +16600,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{250}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 type AddNodeResponse struct {
@@ -16504,7 +16613,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16516,7 +16625,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16529,7 +16638,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{251}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -17503,12 +17612,20 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12*\n" +
 	"\x04loss\x18\xfa\x01 \x01(\v2\x15.atoll.v1.RestoreLossR\x04loss\x12\x14\n" +
 	"\x05notes\x18\x06 \x03(\tR\x05notes\x12/\n" +
-	"\afailure\x18\a \x01(\v2\x15.atoll.v1.ErrorDetailR\afailure\"\x86\x01\n" +
+	"\afailure\x18\a \x01(\v2\x15.atoll.v1.ErrorDetailR\afailure\"\xbc\x01\n" +
 	"\vRemoteTasks\x12$\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x0e.atoll.v1.TaskR\x05tasks\x12\x14\n" +
 	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x18\n" +
 	"\aomitted\x18\x03 \x01(\x05R\aomitted\x12!\n" +
-	"\fomitted_code\x18\x04 \x01(\tR\vomittedCode\"Y\n" +
+	"\fomitted_code\x18\x04 \x01(\tR\vomittedCode\x124\n" +
+	"\acluster\x18\xf0\x01 \x01(\v2\x19.atoll.v1.RestoredClusterR\acluster\"\xb9\x01\n" +
+	"\x0fRestoredCluster\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
+	"\x05users\x18\x03 \x03(\tR\x05users\x12 \n" +
+	"\vdirectories\x18\x04 \x01(\x05R\vdirectories\x12\x14\n" +
+	"\x05rules\x18\x05 \x03(\tR\x05rules\x12\x18\n" +
+	"\aomitted\x18\x06 \x01(\x05R\aomitted\"Y\n" +
 	"\x10AddRemoteRequest\x12(\n" +
 	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x1b\n" +
 	"\bexisting\x18\xc8\x01 \x01(\bR\bexisting\"T\n" +
@@ -17612,7 +17729,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04copy\x18\x02 \x01(\tR\x04copy\x12\x12\n" +
 	"\x04read\x18\x03 \x01(\bR\x04read\x12\x12\n" +
-	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\x93\x02\n" +
+	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xd0\x02\n" +
 	"\x18RestoreFromRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x10\n" +
@@ -17625,7 +17742,10 @@ const file_atoll_proto_rawDesc = "" +
 	"redundancy\x18\x06 \x01(\tR\n" +
 	"redundancy\x12\x12\n" +
 	"\x04rate\x18\a \x01(\x03R\x04rate\x12\x18\n" +
-	"\acluster\x18\b \x01(\tR\acluster\"\xbb\x01\n" +
+	"\acluster\x18\b \x01(\tR\acluster\x12\x1b\n" +
+	"\bversions\x18\xf0\x01 \x01(\bR\bversions\x12\x1e\n" +
+	"\n" +
+	"media_only\x18\xf1\x01 \x01(\bR\tmediaOnly\"\xbb\x01\n" +
 	"\x12PruneRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x1f\n" +
@@ -18088,7 +18208,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 261)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 262)
 var file_atoll_proto_goTypes = []any{
 	(*Encryption)(nil),                // 0: atoll.v1.Encryption
 	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
@@ -18259,176 +18379,177 @@ var file_atoll_proto_goTypes = []any{
 	(*Copy)(nil),                      // 166: atoll.v1.Copy
 	(*RemoteWork)(nil),                // 167: atoll.v1.RemoteWork
 	(*RemoteTasks)(nil),               // 168: atoll.v1.RemoteTasks
-	(*AddRemoteRequest)(nil),          // 169: atoll.v1.AddRemoteRequest
-	(*CheckRemoteRequest)(nil),        // 170: atoll.v1.CheckRemoteRequest
-	(*CheckRemoteResponse)(nil),       // 171: atoll.v1.CheckRemoteResponse
-	(*ListRemotesRequest)(nil),        // 172: atoll.v1.ListRemotesRequest
-	(*ListRemotesResponse)(nil),       // 173: atoll.v1.ListRemotesResponse
-	(*SetRemoteRateRequest)(nil),      // 174: atoll.v1.SetRemoteRateRequest
-	(*RemoveRemoteRequest)(nil),       // 175: atoll.v1.RemoveRemoteRequest
-	(*RemoveRemoteResponse)(nil),      // 176: atoll.v1.RemoveRemoteResponse
-	(*CopyToRemoteRequest)(nil),       // 177: atoll.v1.CopyToRemoteRequest
-	(*SetRemoteScheduleRequest)(nil),  // 178: atoll.v1.SetRemoteScheduleRequest
-	(*RemoteRule)(nil),                // 179: atoll.v1.RemoteRule
-	(*UnprotectedMedia)(nil),          // 180: atoll.v1.UnprotectedMedia
-	(*SetRemoteRuleRequest)(nil),      // 181: atoll.v1.SetRemoteRuleRequest
-	(*SetRemoteRuleResponse)(nil),     // 182: atoll.v1.SetRemoteRuleResponse
-	(*UpdateRemoteRuleRequest)(nil),   // 183: atoll.v1.UpdateRemoteRuleRequest
-	(*RemoveRemoteRuleRequest)(nil),   // 184: atoll.v1.RemoveRemoteRuleRequest
-	(*RemoveRemoteRuleResponse)(nil),  // 185: atoll.v1.RemoveRemoteRuleResponse
-	(*ListRemoteRulesRequest)(nil),    // 186: atoll.v1.ListRemoteRulesRequest
-	(*ListRemoteRulesResponse)(nil),   // 187: atoll.v1.ListRemoteRulesResponse
-	(*ListCopiesRequest)(nil),         // 188: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),        // 189: atoll.v1.ListCopiesResponse
-	(*RemoteScrub)(nil),               // 190: atoll.v1.RemoteScrub
-	(*SetRemoteScrubRequest)(nil),     // 191: atoll.v1.SetRemoteScrubRequest
-	(*RestoreLoss)(nil),               // 192: atoll.v1.RestoreLoss
-	(*LostRange)(nil),                 // 193: atoll.v1.LostRange
-	(*VerifyRemoteRequest)(nil),       // 194: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),  // 195: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),        // 196: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),              // 197: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 198: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 199: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 200: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 201: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 202: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 203: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 204: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 205: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 206: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 207: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 208: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 209: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 210: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 211: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 212: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 213: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 214: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 215: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 216: atoll.v1.Client
-	(*Mirror)(nil),                    // 217: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),       // 218: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),        // 219: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),       // 220: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),       // 221: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),         // 222: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),      // 223: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),       // 224: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),       // 225: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),      // 226: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),       // 227: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),      // 228: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),        // 229: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),       // 230: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),              // 231: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),              // 232: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),     // 233: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),    // 234: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),       // 235: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),      // 236: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 237: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 238: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 239: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 240: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 241: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 242: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 243: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 244: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 245: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 246: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 247: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 248: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 249: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 250: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 251: atoll.v1.AddNodeResponse
-	nil,                               // 252: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 253: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 254: atoll.v1.Version.PropertiesEntry
-	nil,                               // 255: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 256: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 257: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 258: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 259: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 260: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 261: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 262: google.protobuf.Duration
+	(*RestoredCluster)(nil),           // 169: atoll.v1.RestoredCluster
+	(*AddRemoteRequest)(nil),          // 170: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),        // 171: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),       // 172: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),        // 173: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),       // 174: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),      // 175: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),       // 176: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),      // 177: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),       // 178: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),  // 179: atoll.v1.SetRemoteScheduleRequest
+	(*RemoteRule)(nil),                // 180: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),          // 181: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),      // 182: atoll.v1.SetRemoteRuleRequest
+	(*SetRemoteRuleResponse)(nil),     // 183: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),   // 184: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),   // 185: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),  // 186: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),    // 187: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),   // 188: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),         // 189: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),        // 190: atoll.v1.ListCopiesResponse
+	(*RemoteScrub)(nil),               // 191: atoll.v1.RemoteScrub
+	(*SetRemoteScrubRequest)(nil),     // 192: atoll.v1.SetRemoteScrubRequest
+	(*RestoreLoss)(nil),               // 193: atoll.v1.RestoreLoss
+	(*LostRange)(nil),                 // 194: atoll.v1.LostRange
+	(*VerifyRemoteRequest)(nil),       // 195: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 196: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 197: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 198: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 199: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 200: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 201: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 202: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 203: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 204: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 205: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 206: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 207: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 208: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 209: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 210: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 211: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 212: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 213: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 214: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 215: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 216: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 217: atoll.v1.Client
+	(*Mirror)(nil),                    // 218: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 219: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 220: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 221: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 222: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 223: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 224: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 225: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 226: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 227: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 228: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 229: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 230: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 231: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 232: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 233: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 234: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 235: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),       // 236: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),      // 237: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 238: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 239: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 240: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 241: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 242: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 243: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 244: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 245: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 246: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 247: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 248: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 249: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 250: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 251: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 252: atoll.v1.AddNodeResponse
+	nil,                               // 253: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 254: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 255: atoll.v1.Version.PropertiesEntry
+	nil,                               // 256: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 257: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 258: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 259: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 260: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 261: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 262: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 263: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	261, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	262, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	12,  // 7: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
 	165, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	180, // 10: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	262, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	261, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	261, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	181, // 10: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	263, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	262, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	262, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	19,  // 14: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	262, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	261, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	263, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	262, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	20,  // 17: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	25,  // 18: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	262, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	263, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	30,  // 20: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	262, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	261, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	263, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	262, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	37,  // 23: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	52,  // 24: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	48,  // 25: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	261, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	261, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	262, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	261, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	261, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	262, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	262, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	263, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	262, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	262, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	56,  // 31: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	261, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	261, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	261, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	261, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	261, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	262, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	262, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	262, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	262, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	262, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	65,  // 37: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	67,  // 38: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	66,  // 39: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	262, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	262, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	261, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	252, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	263, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	263, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	262, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	253, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
 	136, // 44: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	261, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	262, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	69,  // 46: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
 	164, // 47: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	261, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	262, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	69,  // 49: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	69,  // 50: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	253, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	254, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
 	136, // 52: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
 	68,  // 53: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	68,  // 54: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	261, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	261, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	254, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	255, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	262, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	262, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	255, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	256, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	94,  // 59: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	95,  // 60: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	94,  // 61: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
 	94,  // 62: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 63: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 64: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	256, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	257, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	112, // 66: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
 	116, // 67: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
 	115, // 68: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	257, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	261, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	258, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	258, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	262, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	259, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
 	126, // 72: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	259, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	260, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
 	137, // 74: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
 	137, // 75: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
 	137, // 76: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
@@ -18436,341 +18557,343 @@ var file_atoll_proto_depIdxs = []int32{
 	137, // 78: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
 	137, // 79: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
 	136, // 80: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	261, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	261, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	261, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	261, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	262, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	262, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	262, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	262, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
 	141, // 85: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	261, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	261, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	262, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	262, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
 	148, // 88: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	262, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	261, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	261, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	261, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	263, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	262, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	262, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	262, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
 	167, // 93: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
 	158, // 94: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	190, // 95: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	261, // 96: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	261, // 97: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	261, // 98: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	262, // 99: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	191, // 95: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	262, // 96: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	262, // 97: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	262, // 98: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	263, // 99: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
 	164, // 100: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	261, // 101: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	261, // 102: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	192, // 103: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	262, // 101: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	262, // 102: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	193, // 103: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
 	9,   // 104: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
 	158, // 105: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	163, // 106: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 107: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 108: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	165, // 109: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	164, // 110: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	262, // 111: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	261, // 112: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	179, // 113: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	179, // 114: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	180, // 115: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	166, // 116: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	166, // 117: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	262, // 118: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	261, // 119: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	262, // 120: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	193, // 121: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	261, // 122: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	262, // 123: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	198, // 124: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	262, // 125: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	261, // 126: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	261, // 127: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	262, // 128: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	205, // 129: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	261, // 130: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	206, // 131: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	206, // 132: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	206, // 133: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	206, // 134: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	206, // 135: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	261, // 136: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	12,  // 137: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	213, // 138: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	216, // 139: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	261, // 140: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	262, // 141: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	261, // 142: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	12,  // 143: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	262, // 144: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	217, // 145: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	262, // 146: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	217, // 147: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	262, // 148: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	231, // 149: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	232, // 150: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	260, // 151: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	262, // 152: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	261, // 153: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	232, // 154: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 155: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	241, // 156: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	261, // 157: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	244, // 158: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	261, // 159: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	244, // 160: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	247, // 161: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	261, // 162: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	247, // 163: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	262, // 164: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 165: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 166: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 167: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 168: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 169: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 170: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 171: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 172: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 173: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 174: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 175: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 176: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 177: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 178: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 179: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 180: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 181: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 182: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 183: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 184: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 185: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 186: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 187: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 188: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 189: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 190: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 191: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 192: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 193: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 194: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 195: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 196: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 197: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 198: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 199: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 200: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 201: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 202: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 203: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 204: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 205: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 206: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 207: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 208: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 209: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 210: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 211: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 212: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 213: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 214: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 215: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 216: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 217: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 218: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 219: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 220: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 221: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 222: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 223: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 224: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 225: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 226: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 227: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 228: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 229: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 230: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 231: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 232: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 233: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 234: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 235: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 236: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 237: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 238: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 239: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 240: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 241: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 242: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	169, // 243: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	170, // 244: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	172, // 245: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	174, // 246: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	175, // 247: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	177, // 248: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	178, // 249: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	181, // 250: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	183, // 251: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	184, // 252: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	186, // 253: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	188, // 254: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	194, // 255: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	191, // 256: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	195, // 257: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	196, // 258: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	197, // 259: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	199, // 260: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	201, // 261: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	218, // 262: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	219, // 263: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	221, // 264: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	222, // 265: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	223, // 266: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	224, // 267: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	225, // 268: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	227, // 269: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	229, // 270: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	233, // 271: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	235, // 272: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	237, // 273: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	239, // 274: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	203, // 275: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	207, // 276: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	209, // 277: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	211, // 278: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	214, // 279: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	242, // 280: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	245, // 281: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 282: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 283: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 284: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 285: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	248, // 286: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	250, // 287: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 288: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 289: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 290: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 291: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 292: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 293: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 294: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 295: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 296: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 297: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 298: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 299: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 300: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 301: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 302: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 303: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 304: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 305: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 306: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 307: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 308: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 309: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 310: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 311: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 312: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 313: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 314: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 315: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 316: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 317: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 318: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 319: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 320: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 321: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 322: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 323: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 324: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 325: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 326: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 327: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 328: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 329: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 330: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 331: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 332: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 333: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 334: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 335: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 336: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 337: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 338: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 339: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 340: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 341: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 342: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 343: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 344: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 345: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 346: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 347: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 348: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 349: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 350: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 351: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 352: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 353: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 354: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 355: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 356: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 357: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 358: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 359: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 360: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 361: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 362: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 363: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 364: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 365: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 366: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	171, // 367: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	173, // 368: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 369: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	176, // 370: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 371: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 372: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	182, // 373: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	179, // 374: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	185, // 375: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	187, // 376: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	189, // 377: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 378: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	190, // 379: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	168, // 380: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 381: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	198, // 382: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	200, // 383: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	202, // 384: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	217, // 385: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	220, // 386: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	217, // 387: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	217, // 388: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	217, // 389: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	217, // 390: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	226, // 391: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	228, // 392: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	230, // 393: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	234, // 394: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	236, // 395: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	238, // 396: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	240, // 397: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	204, // 398: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	208, // 399: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	210, // 400: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	212, // 401: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	215, // 402: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	243, // 403: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	246, // 404: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 405: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 406: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 407: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 408: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	249, // 409: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	251, // 410: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	288, // [288:411] is the sub-list for method output_type
-	165, // [165:288] is the sub-list for method input_type
-	165, // [165:165] is the sub-list for extension type_name
-	165, // [165:165] is the sub-list for extension extendee
-	0,   // [0:165] is the sub-list for field type_name
+	169, // 106: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	262, // 107: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	163, // 108: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 109: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 110: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	165, // 111: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	164, // 112: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	263, // 113: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	262, // 114: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	180, // 115: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	180, // 116: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	181, // 117: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	166, // 118: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	166, // 119: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	263, // 120: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	262, // 121: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	263, // 122: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	194, // 123: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	262, // 124: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	263, // 125: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	199, // 126: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	263, // 127: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	262, // 128: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	262, // 129: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	263, // 130: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	206, // 131: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	262, // 132: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	207, // 133: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	207, // 134: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	207, // 135: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	207, // 136: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	207, // 137: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	262, // 138: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 139: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	214, // 140: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	217, // 141: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	262, // 142: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	263, // 143: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	262, // 144: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	12,  // 145: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	263, // 146: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	218, // 147: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	263, // 148: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	218, // 149: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	263, // 150: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	232, // 151: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	233, // 152: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	261, // 153: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	263, // 154: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	262, // 155: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	233, // 156: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 157: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	242, // 158: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	262, // 159: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	245, // 160: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	262, // 161: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	245, // 162: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	248, // 163: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	262, // 164: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	248, // 165: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	263, // 166: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 167: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 168: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 169: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 170: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 171: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 172: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 173: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 174: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 175: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 176: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 177: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 178: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 179: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 180: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 181: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 182: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 183: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 184: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 185: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 186: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 187: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 188: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 189: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 190: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 191: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 192: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 193: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 194: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 195: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 196: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 197: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 198: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 199: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 200: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 201: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 202: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 203: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 204: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 205: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 206: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 207: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 208: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 209: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 210: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 211: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 212: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 213: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 214: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 215: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 216: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 217: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 218: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 219: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 220: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 221: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 222: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 223: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 224: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 225: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 226: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 227: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 228: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 229: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 230: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 231: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 232: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 233: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 234: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 235: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 236: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 237: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 238: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 239: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 240: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 241: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 242: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 243: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 244: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	170, // 245: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	171, // 246: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	173, // 247: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	175, // 248: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	176, // 249: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	178, // 250: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	179, // 251: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	182, // 252: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	184, // 253: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	185, // 254: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	187, // 255: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	189, // 256: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	195, // 257: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	192, // 258: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	196, // 259: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	197, // 260: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	198, // 261: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	200, // 262: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	202, // 263: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	219, // 264: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	220, // 265: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	222, // 266: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	223, // 267: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	224, // 268: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	225, // 269: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	226, // 270: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	228, // 271: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	230, // 272: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	234, // 273: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	236, // 274: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	238, // 275: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	240, // 276: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	204, // 277: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	208, // 278: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	210, // 279: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	212, // 280: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	215, // 281: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	243, // 282: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	246, // 283: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 284: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 285: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 286: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 287: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	249, // 288: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	251, // 289: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 290: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 291: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 292: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 293: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 294: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 295: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 296: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 297: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 298: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 299: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 300: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 301: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 302: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 303: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 304: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 305: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 306: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 307: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 308: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 309: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 310: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 311: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 312: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 313: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 314: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 315: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 316: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 317: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 318: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 319: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 320: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 321: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 322: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 323: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 324: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 325: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 326: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 327: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 328: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 329: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 330: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 331: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 332: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 333: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 334: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 335: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 336: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 337: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 338: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 339: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 340: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 341: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 342: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 343: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 344: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 345: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 346: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 347: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 348: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 349: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 350: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 351: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 352: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 353: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 354: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 355: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 356: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 357: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 358: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 359: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 360: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 361: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 362: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 363: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 364: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 365: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 366: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 367: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 368: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	172, // 369: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	174, // 370: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 371: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	177, // 372: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 373: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 374: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	183, // 375: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	180, // 376: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	186, // 377: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	188, // 378: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	190, // 379: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 380: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	191, // 381: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	168, // 382: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 383: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	199, // 384: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	201, // 385: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	203, // 386: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	218, // 387: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	221, // 388: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	218, // 389: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	218, // 390: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	218, // 391: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	218, // 392: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	227, // 393: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	229, // 394: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	231, // 395: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	235, // 396: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	237, // 397: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	239, // 398: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	241, // 399: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	205, // 400: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	209, // 401: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	211, // 402: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	213, // 403: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	216, // 404: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	244, // 405: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	247, // 406: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 407: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 408: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 409: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 410: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	250, // 411: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	252, // 412: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	290, // [290:413] is the sub-list for method output_type
+	167, // [167:290] is the sub-list for method input_type
+	167, // [167:167] is the sub-list for extension type_name
+	167, // [167:167] is the sub-list for extension extendee
+	0,   // [0:167] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -18783,16 +18906,16 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[102].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[126].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[152].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[183].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[191].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[212].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[184].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[192].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[213].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   261,
+			NumMessages:   262,
 			NumExtensions: 0,
 			NumServices:   14,
 		},
