@@ -10,6 +10,7 @@ import { pill, when } from './widgets.js'
  */
 export function copyCondition(copy) {
   if (copy.trashed) return ['trashed', 'soft']
+  if (copy.damaged) return ['damaged', 'bad']
   if (copy.overdue) return ['overdue', 'bad']
   if (copy.failed) return ['failed', 'warn']
   return copy.time ? ['ok', 'ok'] : ['no copy', 'soft']
@@ -21,5 +22,5 @@ export function copyCondition(copy) {
  */
 export function copyLine(copy) {
   return h('div', {}, `${copy.remote}: `, copy.time ? [`version ${copy.version}, `, when(copy.time)] : 'none yet',
-    (copy.overdue || copy.failed) && [' ', pill(...copyCondition(copy))])
+    (copy.damaged || copy.overdue || copy.failed) && [' ', pill(...copyCondition(copy))])
 }

@@ -8,11 +8,12 @@ import { select } from './widgets.js'
  * @property {string} name
  * @property {string} label
  * @property {string} [value] the initial value; anything but "" checks a checkbox
- * @property {'text' | 'password' | 'checkbox'} [type]
+ * @property {'text' | 'password' | 'checkbox' | 'textarea' | 'datetime-local'} [type]
  * @property {Array<[string, string]>} [options] values and texts to choose from
  * @property {string} [placeholder]
  * @property {string} [help]
  * @property {boolean} [optional]
+ * @property {boolean} [advanced] puts the field under "More options"
  */
 
 /**
@@ -37,12 +38,11 @@ function fieldElement({ name, label, value = '', type = 'text', options, placeho
   if (type === 'checkbox') {
     return h('label', { class: 'check' }, h('input', { type, name, checked: value !== '' }), h('span', {}, label))
   }
-  const control = options
-    ? select(label, options, value)
-    : h('input', {
-      type, value, placeholder, required: !optional, spellcheck: 'false', autocapitalize: 'off',
-      autocomplete: type === 'password' ? 'new-password' : 'off',
-    })
+  const common = { placeholder, required: !optional, spellcheck: 'false', autocapitalize: 'off' }
+  let control
+  if (options) control = select(label, options, value)
+  else if (type === 'textarea') control = h('textarea', { ...common, rows: 3 }, value)
+  else control = h('input', { ...common, type, value, autocomplete: type === 'password' ? 'new-password' : 'off' })
   control.name = name
   return h('label', {}, h('span', {}, label), control, help && h('small', { class: 'soft' }, help))
 }
@@ -86,11 +86,13 @@ export function ask({ title, note, body, fields = [], columns, button = 'Save', 
       if (!working) resolve(false)
     }
 
+    const advanced = fields.flatMap(field => field && field.advanced ? [fieldElement(field)] : [])
     const form = h('form', { onsubmit, oninput: () => { problem.textContent = '' } },
       h('h2', {}, title),
       note && h('p', { class: 'soft' }, note),
       body,
-      h('div', { class: columns ? 'fields two' : 'fields' }, fields.map(field => field && fieldElement(field))),
+      h('div', { class: columns ? 'fields two' : 'fields' }, fields.map(field => field && !field.advanced && fieldElement(field))),
+      advanced.length > 0 && h('details', {}, h('summary', {}, 'More options'), h('div', { class: 'fields' }, advanced)),
       problem,
       h('div', { class: 'row' }, cancel, run && submit))
     const dialog = h('dialog', { 'aria-label': title, onclose }, form)

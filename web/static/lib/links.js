@@ -9,6 +9,14 @@ export function mediumLink(name) {
 }
 
 /**
+ * @param {string} name the name of a remote that is a store
+ * @returns {string}
+ */
+export function remoteLink(name) {
+  return '#remote/' + encodeURIComponent(name)
+}
+
+/**
  * @param {string} name the name of a database: NAME or NAME@VERSION
  * @returns {string}
  */

@@ -52,6 +52,8 @@
  * @property {string} [error]
  * @property {boolean} [overdue]
  * @property {boolean} [failed]
+ * @property {boolean} [damaged]
+ * @property {number} [damagedCopies]
  * @property {boolean} [trashed]
  */
 

@@ -7,7 +7,8 @@ import { mediaPage } from '../pages/media/list.js'
 import { mediumPage } from '../pages/medium/page.js'
 import { mirrorsPage } from '../pages/mirrors.js'
 import { nodesPage } from '../pages/nodes/page.js'
-import { remotesPage } from '../pages/remotes.js'
+import { remotesPage } from '../pages/remotes/page.js'
+import { storePage } from '../pages/remotes/store.js'
 import { settingsPage } from '../pages/settings.js'
 import { trashPage } from '../pages/trash.js'
 import { accountPage, usersPage } from '../pages/users.js'
@@ -71,6 +72,7 @@ export const routes = [
   },
   { path: 'account', title: 'Your account', page: accountPage },
   { path: 'medium', title: 'Medium', page: mediumPage },
+  { path: 'remote', title: 'Remote', adminOnly: true, page: storePage },
   { path: 'files', title: 'Files', page: filesPage },
   { path: 'keys', title: 'Keys', page: keysPage },
 ]

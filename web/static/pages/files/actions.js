@@ -17,6 +17,7 @@ import { encodePath, fileCommand, hasEscapes, join, showPath } from './paths.js'
  * @property {string} name NAME or NAME@VERSION, as the user wrote it
  * @property {string} source NAME or NAME@NUMBER, for requests
  * @property {string} path
+ * @property {string} [remote] is set for a copy, whose medium need not exist here
  */
 
 /** @param {Entry} entry */

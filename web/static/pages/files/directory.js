@@ -43,7 +43,7 @@ function entryTable(place, refresh) {
     const download = `${fileURL(place.source, join(place.path, entry.path))}?download`
     return [
       entry.type === 'file' && h('a', { class: 'minor', href: download, download: true }, 'Download'),
-      !!place.version && button('Restore…', () => restore([entry]), 'link'),
+      !!place.version && !place.remote && button('Restore…', () => restore([entry]), 'link'),
       (entry.type === 'file' || !place.version) && menu(showPath(entry.path), () => [
         entry.type === 'file' && { label: 'Download', run: () => h('a', { href: download, download: true }).click() },
         !place.version && { label: 'Rename…', run: () => renameEntry(place, entry).then(refresh) },
@@ -58,7 +58,7 @@ function entryTable(place, refresh) {
     searchText: entry => showPath(entry.path),
     sort: 'Name',
     empty: place.version ? 'This directory was empty.' : 'This directory is empty. Drop files or folders here to upload them.',
-    bulkActions: [place.version ? { label: 'Restore…', run: restore } : { label: 'Delete…', run: remove, danger: true }],
+    bulkActions: place.remote ? undefined : [place.version ? { label: 'Restore…', run: restore } : { label: 'Delete…', run: remove, danger: true }],
     columns: [
       { title: 'Name', class: 'name', sortBy: entry => (entry.type === 'dir' ? 'd ' : 'f ') + showPath(entry.path), cell: entry => nameCell(place, entry) },
       { title: 'Size', class: 'number', sortBy: entry => entry.type === 'file' ? entry.size : -1, cell: entry => entry.type === 'file' && bytes(entry.size) },

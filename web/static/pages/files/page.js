@@ -1,7 +1,7 @@
-// The files of a file system: now, in a version, or what changed since a version.
+// The files of a file system: now, in a version, in a copy at a remote, or what changed since a version.
 import { add, h } from '../../lib/dom.js'
 import { dateTime } from '../../lib/format.js'
-import { filesLink, mediumLink } from '../../lib/links.js'
+import { filesLink, mediumLink, remoteLink } from '../../lib/links.js'
 import { findVersion, listVersions, versionLabel } from '../../lib/versions.js'
 import { pageHead, select } from '../../lib/widgets.js'
 import { showChanges } from './changes.js'
@@ -15,10 +15,12 @@ import { parseAddress, showPath } from './paths.js'
  * @param {Place} place
  * @param {string} query stays in each link
  */
-function breadcrumbs({ medium, name, path }, query) {
+function breadcrumbs({ medium, name, path, remote }, query) {
   const elements = path ? path.split('/') : []
   return h('span', { class: 'crumbs' },
-    h('a', { class: 'parent', href: mediumLink(medium) }, `Details of ${medium}`),
+    remote
+      ? h('a', { class: 'parent', href: remoteLink(remote) }, `Copies at ${remote}`)
+      : h('a', { class: 'parent', href: mediumLink(medium) }, `Details of ${medium}`),
     h('a', { href: filesLink(name) + query }, name),
     elements.map((element, i) => [
       h('span', { class: 'soft' }, ' / '),
@@ -43,9 +45,15 @@ function versionPicker(label, none, prefix, versions, chosen, link) {
 
 /** @type {import('../../lib/types.js').Page} */
 export async function filesPage({ root, signal, rawArgument, params, setSection }) {
-  setSection('fs')
   const { name, path } = parseAddress(rawArgument)
-  const [medium, version = ''] = name.split('@')
+  const [medium, version = '', remote] = name.split('@')
+  setSection(remote ? 'remotes' : 'fs')
+  const buttons = h('div', { class: 'row' })
+  if (remote) {
+    const copy = { medium, name, path, version, remote, source: name }
+    add(root, pageHead(breadcrumbs(copy, '')))
+    return showDirectory(root, buttons, copy, signal)
+  }
   const since = params.get('since') ?? ''
   const query = (/** @type {string} */ from) => from ? `?since=${encodeURIComponent(from)}` : ''
   const { versions } = await listVersions(medium, signal)
@@ -54,7 +62,6 @@ export async function filesPage({ root, signal, rawArgument, params, setSection 
   const pin = (/** @type {string} */ label) => label === 'cur' ? '' : findVersion(versions, label)?.number ?? label
   const place = { medium, name, path, version: pin(version), source: pin(version) ? `${medium}@${pin(version)}` : medium }
 
-  const buttons = h('div', { class: 'row' })
   const pickers = versions.length > 0 && h('div', { class: 'row pickers' },
     versionPicker('Version', 'Current state', 'Version', versions, version, to => filesLink(to ? `${medium}@${to}` : medium, path) + query(since)),
     versionPicker('Compare', 'All files', 'Changes since', versions, since, from => filesLink(name, path) + query(from)))

@@ -1,9 +1,9 @@
-// The key browser of a database or one of its versions.
+// The key browser of a database, of one of its versions, or of a copy at a remote.
 import { call, UserError } from '../../lib/api.js'
 import { escaped, unescaped } from '../../lib/binary.js'
 import { add, fill, h } from '../../lib/dom.js'
 import { dateTime, plural } from '../../lib/format.js'
-import { keysLink, mediumLink } from '../../lib/links.js'
+import { keysLink, mediumLink, remoteLink } from '../../lib/links.js'
 import { explain } from '../../lib/toast.js'
 import { attempt, card, pageHead, select, when } from '../../lib/widgets.js'
 import { Pager, span } from './pager.js'
@@ -99,8 +99,8 @@ function valuePane(database, signal) {
 
 /** @type {import('../../lib/types.js').Page} */
 export async function keysPage({ root, signal, argument: name, setSection }) {
-  setSection('db')
-  const [database, version = ''] = name.split('@')
+  const [database, version = '', remote] = name.split('@')
+  setSection(remote ? 'remotes' : 'db')
   const value = valuePane(name, signal)
   const list = h('div')
   let typing = 0
@@ -122,8 +122,10 @@ export async function keysPage({ root, signal, argument: name, setSection }) {
     const summary = count === 0 || count === page.total ? all : filtered ? `Matches ${span(place.offset, count)} among ${all}` : `${span(place.offset, count)} of ${all}`
     return { cursor: page.cursor, count, text: summary }
   })
-  const [{ versions = [] }] = await Promise.all([call('VersionService/ListVersions', { name: database }, signal), pager.start()])
+  const [{ versions = [] }] = await Promise.all([remote ? { versions: [] } : call('VersionService/ListVersions', { name: database }, signal), pager.start()])
   add(root,
-    pageHead(['Keys of ', h('a', { href: mediumLink(database) }, database)], versionPicker(database, version, versions)),
+    remote
+      ? pageHead([h('a', { class: 'parent', href: remoteLink(remote) }, `Copies at ${remote}`), `Keys of ${name}`])
+      : pageHead(['Keys of ', h('a', { href: mediumLink(database) }, database)], versionPicker(database, version, versions)),
     h('div', { class: 'key-browser' }, card(h('div', { class: 'toolbar' }, text, match, type), list, pager.element), value.element))
 }

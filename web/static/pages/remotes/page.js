@@ -1,42 +1,40 @@
-// The remotes, and the age of each medium's last good copy.
-import { call } from '../lib/api.js'
-import { copyCondition } from '../lib/copies.js'
-import { add, h, update } from '../lib/dom.js'
-import { bytes, duration, plural, seconds, shell } from '../lib/format.js'
-import { mediumLink } from '../lib/links.js'
-import { poller } from '../lib/poll.js'
-import { Table } from '../lib/table.js'
-import { toast } from '../lib/toast.js'
-import { button, card, command, facts, pageHead, pill, when } from '../lib/widgets.js'
-import { describeSchedule } from './medium/schedule.js'
+// The remotes, their rules, and the age of each medium's last good copy.
+import { call } from '../../lib/api.js'
+import { copyCondition } from '../../lib/copies.js'
+import { add, h, update } from '../../lib/dom.js'
+import { bytes, duration, plural, seconds, shell } from '../../lib/format.js'
+import { mediumLink, remoteLink } from '../../lib/links.js'
+import { menu } from '../../lib/menu.js'
+import { poller } from '../../lib/poll.js'
+import { Table } from '../../lib/table.js'
+import { toast } from '../../lib/toast.js'
+import { button, card, cardHead, facts, pageHead, pill, when } from '../../lib/widgets.js'
+import { describeSchedule } from '../medium/schedule.js'
+import { addRemote, removeRemote } from './definition.js'
+import { ruleCards } from './rules.js'
 
-/** @typedef {import('../lib/types.js').CopyState} CopyState */
-/** @typedef {import('../lib/types.js').RemoteSummary} RemoteSummary */
-
-/**
- * @typedef {object} Remote
- * @property {string} name
- * @property {'s3' | 'directory' | 'atoll'} kind
- * @property {string} address
- * @property {string} [keyFile]
- * @property {string} [rate]
- * @property {boolean} [unencrypted]
- * @property {boolean} [readOnly]
- */
+/** @typedef {import('../../lib/types.js').CopyState} CopyState */
+/** @typedef {import('../../lib/types.js').RemoteSummary} RemoteSummary */
+/** @typedef {import('./types.js').Remote} Remote */
 
 const kindNames = { s3: 'S3 store', directory: 'Directory', atoll: 'Cluster' }
 
 /**
  * @param {Remote} remote
  * @param {RemoteSummary} summary
+ * @param {() => Promise<void>} refresh
  * @returns {HTMLElement}
  */
-function remoteCard(remote, { media = 0, overdue = 0 }) {
-  return card(h('h2', {}, remote.name), facts([
+function remoteCard(remote, { media = 0, overdue = 0 }, refresh) {
+  const head = cardHead(remote.name,
+    remote.kind !== 'atoll' && h('a', { class: 'button', href: remoteLink(remote.name) }, 'Copies'),
+    menu(`remote ${remote.name}`, () => [{ label: 'Remove…', run: () => removeRemote(remote.name).then(refresh), danger: true }]))
+  return card(head, facts([
     [kindNames[remote.kind] ?? remote.kind, remote.address],
     ['Key', remote.unencrypted ? pill('not encrypted', 'warn') : remote.keyFile],
     ['Access', remote.readOnly && 'read-only'],
     ['Rate limit', remote.rate && `${bytes(remote.rate)}/s for each server`],
+    ['Verified', remote.scrub && [when(remote.scrub.verified) ?? 'never', h('div', { class: 'error' }, remote.scrub.error)]],
     ['Copies of', [plural(media, 'medium', 'media'), overdue > 0 && [' ', pill(`${overdue} overdue`, 'bad')]]],
   ]))
 }
@@ -47,11 +45,11 @@ async function copyNow({ medium, remote }) {
   toast(`Started a copy of ${medium} to ${remote}.`, shell('atoll', 'remote', 'copy', remote, medium))
 }
 
-/** @type {import('../lib/types.js').Page} */
+/** @type {import('../../lib/types.js').Page} */
 export async function remotesPage({ root, signal }) {
   /** @type {Set<string>} the remotes that take copies by command */
   let writable = new Set()
-  const table = new Table(/** @type {import('../lib/table.js').TableOptions<CopyState>} */ ({
+  const table = new Table(/** @type {import('../../lib/table.js').TableOptions<CopyState>} */ ({
     noun: ['copy', 'copies'],
     key: copy => `${copy.remote} ${copy.medium} ${copy.trashed ? copy.time : ''}`,
     label: copy => `${copy.medium} at ${copy.remote}`,
@@ -59,8 +57,7 @@ export async function remotesPage({ root, signal }) {
     sort: 'Medium',
     empty: [
       h('h2', {}, 'No medium has a copy outside the cluster'),
-      h('p', {}, 'Versions are lost with the cluster. Define a remote in a terminal, and copy media to it:'),
-      command('atoll remote --help'),
+      h('p', {}, 'Versions are lost with the cluster. Add a remote, and a rule that copies media to it.'),
     ],
     columns: [
       {
@@ -68,6 +65,7 @@ export async function remotesPage({ root, signal }) {
         cell: copy => [
           copy.trashed ? copy.medium : h('a', { href: mediumLink(copy.medium) }, copy.medium),
           copy.error && h('div', { class: 'soft' }, copy.error),
+          copy.damagedCopies && h('div', { class: 'soft' }, plural(copy.damagedCopies, 'damaged copy', 'damaged copies')),
         ],
       },
       { title: 'Remote', class: 'minor', sortBy: copy => copy.remote, cell: copy => copy.remote },
@@ -83,14 +81,17 @@ export async function remotesPage({ root, signal }) {
     ],
   }))
   const cards = h('div', { class: 'cards', hidden: true })
-  add(root, pageHead('Remotes'), cards, card(table.element))
+  const rules = ruleCards(() => refresh())
+  add(root, pageHead('Remotes', button('Add remote…', () => addRemote().then(refresh), 'main')),
+    cards, rules.elements, card(cardHead('Last copies'), table.element))
   const { start, refresh } = poller(5, signal, async () => {
     /** @type {{remotes?: Remote[], summaries?: RemoteSummary[], media?: CopyState[]}} */
     const { remotes = [], summaries = [], media = [] } = await call('RemoteService/ListRemotes', {}, signal)
     writable = new Set(remotes.filter(remote => remote.kind !== 'atoll' && !remote.readOnly).map(remote => remote.name))
     cards.hidden = remotes.length === 0
-    update(cards, remotes.map((remote, i) => remoteCard(remote, summaries[i])))
+    update(cards, remotes.map((remote, i) => remoteCard(remote, summaries[i], refresh)))
     table.setRows(media)
+    rules.show(await call('RemoteService/ListRemoteRules', {}, signal), [...writable])
   })
   await start()
 }

@@ -1,0 +1,158 @@
+// The rules that copy media on a schedule, and the media that nothing protects.
+import { call, UserError } from '../../lib/api.js'
+import { ask } from '../../lib/dialog.js'
+import { h } from '../../lib/dom.js'
+import { plural, shell } from '../../lib/format.js'
+import { mediumLink } from '../../lib/links.js'
+import { menu } from '../../lib/menu.js'
+import { Table } from '../../lib/table.js'
+import { toast } from '../../lib/toast.js'
+import { button, card, cardHead, pill, when } from '../../lib/widgets.js'
+import { describeSchedule } from '../medium/schedule.js'
+import { noteList } from './tasks.js'
+
+/**
+ * @typedef {object} Rule
+ * @property {string} name
+ * @property {string} remote
+ * @property {string} keep
+ * @property {string[]} [paths]
+ * @property {boolean} [paused]
+ * @property {number} [media]
+ * @property {string} [last]
+ * @property {string} [error]
+ */
+
+/** @typedef {{rules?: Rule[], unprotected?: {count?: number, names?: string[]}}} RuleList */
+
+/**
+ * Adds a rule or, if the given one has a name, changes it.
+ * @param {Partial<Rule>} rule
+ * @param {string[]} remotes the choice for a new rule
+ */
+function editRule(rule, remotes) {
+  return ask({
+    title: rule.name ? `Rule ${rule.name}` : 'New rule',
+    note: 'A rule copies its media as of one instant, now and in each period, and deletes its older copies.',
+    fields: [
+      !rule.name && { name: 'name', label: 'Name' },
+      !rule.name && { name: 'remote', label: 'Remote', options: remotes.map(remote => [remote, remote]) },
+      {
+        name: 'lines', label: 'Media and directories', type: 'textarea', value: rule.paths?.join('\n'), optional: true,
+        placeholder: 'all media', help: 'One name on each line. Leave it empty for all media, including future ones.',
+      },
+      { name: 'keep', label: 'Copies to keep', value: rule.keep ?? 'daily=30', help: 'Such as hourly=24,daily=30,monthly=12 or every=15m:8.' },
+    ],
+    run: async ({ name = rule.name, remote = rule.remote, lines, keep }) => {
+      /** @type {RuleList} */
+      const { rules = [] } = await call('RemoteService/ListRemoteRules')
+      // The server would replace the other rule, and the new retention could delete its copies.
+      if (!rule.name && rules.some(other => other.name === name)) throw new UserError(`The rule ${name} exists already.`)
+      const paths = lines.split(/\r?\n/).map(line => rule.paths?.includes(line) ? line : line.trim()).filter(Boolean)
+      const all = paths.length === 0
+      const { notes } = await call('RemoteService/SetRemoteRule', { name, remote, paths, all, keep })
+      toast(`Saved the rule ${name}.`, shell('atoll', 'remote', 'rule', 'set', name, remote, all ? '--all' : paths, '--keep', keep))
+      if (notes) ask({ title: `Saved the rule ${name}`, body: noteList(notes) })
+    },
+  })
+}
+
+const updates = {
+  run: { change: { run: true }, done: 'Started' },
+  pause: { change: { paused: true }, done: 'Paused' },
+  resume: { change: { paused: false }, done: 'Resumed' },
+}
+
+/**
+ * @param {Rule} rule
+ * @param {keyof typeof updates} verb
+ */
+async function updateRule({ name }, verb) {
+  await call('RemoteService/UpdateRemoteRule', { name, ...updates[verb].change })
+  toast(`${updates[verb].done} the rule ${name}.`, shell('atoll', 'remote', 'rule', verb, name))
+}
+
+/** @param {Rule} rule */
+function removeRule({ name }) {
+  return ask({
+    title: `Remove the rule ${name}?`,
+    note: 'Its running copies are canceled. Its finished copies stay in the store.',
+    button: 'Remove',
+    danger: true,
+    run: async () => {
+      await call('RemoteService/RemoveRemoteRule', { name })
+      toast(`Removed the rule ${name}.`, shell('atoll', 'remote', 'rule', 'rm', name))
+    },
+  })
+}
+
+/**
+ * @param {() => Promise<void>} refresh
+ * @returns {Table<Rule>}
+ */
+function ruleTable(refresh) {
+  return new Table(/** @type {import('../../lib/table.js').TableOptions<Rule>} */ ({
+    key: rule => rule.name,
+    sort: 'Rule',
+    empty: 'There are no rules. A rule copies media to a store on a schedule.',
+    columns: [
+      {
+        title: 'Rule', class: 'name', sortBy: rule => rule.name,
+        cell: rule => [
+          rule.name,
+          h('div', { class: 'soft' }, `Copies ${rule.paths?.join(', ') ?? 'all media'} to ${rule.remote}; keeps ${describeSchedule(rule.keep)}`),
+          h('div', { class: 'error' }, rule.error),
+        ],
+      },
+      { title: 'State', cell: rule => rule.paused ? pill('paused', 'warn') : rule.error ? pill('failed', 'bad') : pill('active', 'ok') },
+      { title: 'Media', class: 'number minor', cell: rule => rule.media ?? 0 },
+      { title: 'Last run', class: 'minor', cell: rule => when(rule.last) },
+      {
+        title: 'Actions', class: 'actions',
+        cell: rule => menu(`rule ${rule.name}`, () => [
+          !rule.paused && { label: 'Run now', run: () => updateRule(rule, 'run').then(refresh) },
+          { label: rule.paused ? 'Resume' : 'Pause', run: () => updateRule(rule, rule.paused ? 'resume' : 'pause').then(refresh) },
+          { label: 'Edit…', run: () => editRule(rule, []).then(refresh) },
+          { label: 'Remove…', run: () => removeRule(rule).then(refresh), danger: true },
+        ]),
+      },
+    ],
+  }))
+}
+
+/**
+ * @param {() => Promise<void>} refresh
+ * @returns {{elements: HTMLElement[], show: (list: RuleList, writable: string[]) => void}}
+ */
+export function ruleCards(refresh) {
+  /** @type {string[]} */
+  let remotes = []
+  const create = (/** @type {string[]} */ paths) => {
+    if (remotes.length === 0) throw new UserError('A rule needs a writable store. Add one as a remote first.')
+    return editRule({ paths }, remotes).then(refresh)
+  }
+  const rules = ruleTable(refresh)
+  const unprotected = new Table(/** @type {import('../../lib/table.js').TableOptions<string>} */ ({
+    key: name => name,
+    searchText: name => name,
+    empty: '',
+    bulkActions: [{ label: 'Protect…', run: create }],
+    columns: [{ title: 'Medium', class: 'name', cell: name => h('a', { href: mediumLink(name) }, name) }],
+  }))
+  const warning = h('p', { class: 'banner warn' })
+  const rulesCard = card(cardHead('Rules', button('New rule…', () => create([]))), rules.element)
+  const unprotectedCard = card(cardHead('Unprotected media'), warning, unprotected.element)
+  rulesCard.hidden = unprotectedCard.hidden = true
+  return {
+    elements: [rulesCard, unprotectedCard],
+    show(list, writable) {
+      const { count = 0, names = [] } = list.unprotected ?? {}
+      remotes = writable
+      rules.setRows(list.rules ?? [])
+      rulesCard.hidden = writable.length === 0 && !list.rules
+      unprotected.setRows(names)
+      unprotectedCard.hidden = count === 0
+      warning.textContent = `No active rule, remote schedule or mirror covers ${plural(count, 'medium', 'media')}.`
+    },
+  }
+}
