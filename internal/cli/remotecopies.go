@@ -152,7 +152,7 @@ To read a copy without a restore, name it NAME@VERSION@REMOTE, as in
 				if r.Omitted > 0 {
 					a.Hint("%d more copies are not listed; name a medium", r.Omitted)
 				}
-				return client.ShowList(&a.App, r, r.Copies, func() { a.printCopies(r.Copies) })
+				return client.ShowList(&a.App, r, r.Copies, func() { a.printStoreContents(q.Remote, r) })
 			})
 		},
 	}
@@ -224,7 +224,8 @@ is the newest copy of the medium of that name. If it could mean several, the
 command lists their sources, which you can give instead. Nothing is overwritten.
 
 --all restores every medium under its last name, or says why not, and fails if
-one that was not deleted is missing. It can be run again.
+one that was not deleted is missing. It also restores users, directories and
+rules; the rules stay paused until you resume them. It can be run again.
 
 A medium refuses clients until it is whole. The servers do the work, and
 continue when this command or a server ends. If a restore fails, run it again
@@ -260,25 +261,28 @@ to resume.`,
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&q.All, "all", false, "restore every medium in the store")
+	f.BoolVar(&q.All, "all", false, "restore all media, users, directories and rules")
+	f.BoolVar(&q.MediaOnly, "media-only", false, "with --all, restore no users, rules or empty directories")
+	f.BoolVar(&q.Versions, "versions", false, "also restore each medium's earlier copies, as versions")
 	f.StringVar(&q.Cluster, "from", "", "take only this cluster's copies: the first part of their SOURCE")
 	f.StringVar(&q.NewName, "as", "", "restore under this name")
+	f.BoolVar(&q.AllowHoles, "allow-holes", false, "restore what is intact of a damaged copy; list the rest, and exit with 10")
 	f.StringVar(&at, "at", "", "ignore copies after this time, or of less than this age, such as 36h")
 	f.StringVar(&q.Redundancy, "redundancy", "", "replicas=N or ec=K+M; default: as the original")
 	taskFlags(cmd, &q.Rate)
 	return cmd
 }
 
-// checkFromSupported refuses --from at an older server, which would ignore it and restore other
-// clusters' media. Such a server lists copies without their current names.
+// checkFromSupported refuses --from and --versions at an older server, which would ignore them.
+// Such a server lists copies without their current names.
 func checkFromSupported(ctx context.Context, c *api.Client, q *atollv1.RestoreFromRemoteRequest) error {
-	if q.Cluster == "" {
+	if q.Cluster == "" && !q.Versions {
 		return nil
 	}
 	list, err := c.Remotes.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: q.Remote})
 	for _, listed := range list.GetCopies() {
 		if listed.Name != "" && listed.CurrentName == "" {
-			return fmt.Errorf("--from needs a newer server: %w", atoll.ErrUnsupported)
+			return fmt.Errorf("--from and --versions need a newer server: %w", atoll.ErrUnsupported)
 		}
 	}
 	return err
@@ -339,6 +343,7 @@ func (a *App) previewForget(cmd *cobra.Command, q *atollv1.PruneRemoteRequest) (
 }
 
 func (a *App) remotePrune() *cobra.Command {
+	var unfinished bool
 	var purgeAfter string
 	cmd := &cobra.Command{
 		Use:   "prune REMOTE",
@@ -353,7 +358,7 @@ remove what has been deleted for that long. Locked objects stay.`,
 		Args:              exactArgs(1, "a remote"),
 		ValidArgsFunction: a.completeRemote(false),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			q := &atollv1.PruneRemoteRequest{Remote: args[0]}
+			q := &atollv1.PruneRemoteRequest{Remote: args[0], Unfinished: unfinished}
 			if purgeAfter != "" {
 				age, err := atoll.ParseDuration(purgeAfter)
 				if err != nil {
@@ -367,6 +372,7 @@ remove what has been deleted for that long. Locked objects stay.`,
 		},
 	}
 	cmd.Flags().StringVar(&purgeAfter, "purge-after", "", "purge objects that were deleted this long ago, such as 30d")
+	cmd.Flags().BoolVar(&unfinished, "unfinished", false, "delete unfinished copies now, not after a day; other clusters' start over")
 	taskFlags(cmd, nil)
 	return cmd
 }

@@ -48,7 +48,7 @@ func copyProblems(st *catalog.State, now time.Time) (out []catalog.Problem) {
 			add("copy-failed", catalog.SeverityNote, fmt.Sprintf("the last group of copies to remote %s is incomplete", remote), `"atoll remote rule ls" shows why`)
 		}
 	}
-	return out
+	return append(out, storeDamageProblems(st)...)
 }
 
 // oldestOf returns the oldest of some copies, and a phrase that names their media.

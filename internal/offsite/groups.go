@@ -108,13 +108,16 @@ func keptGroups(rules []settings.Rule, groups []*group) map[string]bool {
 // the medium's own schedule, so a medium that changes its rule loses no history.
 type policy struct{ rule, keep string }
 
-// policiesOf returns the retention of this cluster's media at a remote, by their sources.
+// policiesOf returns the retention of this cluster's media at a remote, by their sources. There is
+// none while the store takes a damaged copy for intact, since only its group might be kept.
 func policiesOf(st *catalog.State, remote string) map[string]policy {
 	policies := map[string]policy{}
 	for key, c := range st.RemoteCopies {
 		rule, ruled := st.RemoteRules[c.Rule]
 		switch source := sourceName(st.Cluster.ID, key.Medium); {
 		case key.Remote != remote:
+		case c.Damage.Unnoted != "":
+			return nil
 		case c.Scheduled:
 			policies[source] = policy{keep: c.Keep}
 		case ruled && !rule.Paused && rule.Remote == remote:
