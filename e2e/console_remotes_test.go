@@ -30,6 +30,7 @@ func TestConsoleBackups(t *testing.T) {
 		flipStored(b.t, store, data[1<<20:][:32])
 		consoleDamagedCopy(b)
 		consoleRestoreAll(b, store)
+		consoleAddEncryptedStore(b)
 	})
 }
 
@@ -91,14 +92,14 @@ func consoleRules(b *browser) {
 func consoleBrowseCopies(b *browser) {
 	b.putFile("%3Ci%3Ephotos:/trip/note.txt", "changed")
 	b.click("Copies", "<i>photos@1", "trip/")
-	b.see("note.txt")
+	b.see("<i>photos@1 / trip", "note.txt")
 	b.seeNo("Upload…", "Restore…")
 	var file string
 	b.eval(`document.querySelector('a[download]').getAttribute('href').slice('/fs/'.length)`, &file)
 	b.wantFile(file, "hello")
 	b.look("backups-files")
 	b.click("Copies at vault", "todo@4")
-	b.see("This database has no keys.")
+	b.see("Keys of todo@4", "This database has no keys.")
 	b.look("backups-keys")
 	b.click("Copies at vault")
 }
@@ -113,11 +114,11 @@ func consoleRestoreCopy(b *browser) {
 	b.fill("Rate limit", "64K")
 	b.look("backups-restore")
 	b.submit("Restore")
-	b.see("1 running", "of 8 MiB")
+	b.see("running", "of 8 MiB")
 	b.look("backups-progress")
 	b.clickNear("slow", "Stop…")
 	b.submit("Stop task")
-	b.see("1 canceled")
+	b.see("slow from vault canceled")
 	b.click("Actions for disk@1", "Restore…")
 	b.fill("Restore as", "<b>again")
 	b.submit("Restore")
@@ -163,4 +164,16 @@ func consoleRestoreAll(b *browser, store string) {
 	b.click("Actions for remote vault", "Remove…", "Force: also end the rules, schedules and tasks that use it")
 	b.submit("Remove")
 	b.seeNo("vault")
+}
+
+func consoleAddEncryptedStore(b *browser) {
+	dir := tempDir(b.t)
+	key := filepath.Join(dir, "key")
+	b.s.atoll("remote", "keygen", key)
+	b.click("Add remote…")
+	b.fill("Name", "safe")
+	b.fill("Address", filepath.Join(dir, "store"))
+	b.fill("Key file", key)
+	b.submit("Add")
+	b.seeIn(".facts", key)
 }

@@ -17,6 +17,14 @@ export function remoteLink(name) {
 }
 
 /**
+ * @param {string} [title] what the file or key browser shows instead of a copy's long ID
+ * @returns {string} to append to its address
+ */
+export function titleQuery(title) {
+  return title ? '?title=' + encodeURIComponent(title) : ''
+}
+
+/**
  * @param {string} name the name of a database: NAME or NAME@VERSION
  * @returns {string}
  */

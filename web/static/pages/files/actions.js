@@ -18,6 +18,7 @@ import { encodePath, fileCommand, hasEscapes, join, showPath } from './paths.js'
  * @property {string} source NAME or NAME@NUMBER, for requests
  * @property {string} path
  * @property {string} [remote] is set for a copy, whose medium need not exist here
+ * @property {string} [title] is shown instead of a copy's name
  */
 
 /** @param {Entry} entry */

@@ -2,7 +2,7 @@
 import { UserError } from '../../lib/api.js'
 import { add, h } from '../../lib/dom.js'
 import { bytes } from '../../lib/format.js'
-import { filesLink } from '../../lib/links.js'
+import { filesLink, titleQuery } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
 import { poller } from '../../lib/poll.js'
 import { Table } from '../../lib/table.js'
@@ -20,10 +20,10 @@ import { upload } from './upload.js'
  * @param {Place} place
  * @param {Entry} entry
  */
-function nameCell({ name, source, path }, entry) {
+function nameCell({ name, source, path, title }, entry) {
   const text = showPath(entry.path)
   const file = join(path, entry.path)
-  if (entry.type === 'dir') return h('a', { class: 'directory', href: filesLink(name, file) }, text + '/')
+  if (entry.type === 'dir') return h('a', { class: 'directory', href: filesLink(name, file) + titleQuery(title) }, text + '/')
   if (entry.type === 'other') return [text, ' ', pill('special file')]
   return [
     h('a', { href: fileURL(source, file), target: '_blank', rel: 'noopener' }, text),

@@ -1,7 +1,7 @@
 // The files of a file system: now, in a version, in a copy at a remote, or what changed since a version.
 import { add, h } from '../../lib/dom.js'
 import { dateTime } from '../../lib/format.js'
-import { filesLink, mediumLink, remoteLink } from '../../lib/links.js'
+import { filesLink, mediumLink, remoteLink, titleQuery } from '../../lib/links.js'
 import { findVersion, listVersions, versionLabel } from '../../lib/versions.js'
 import { pageHead, select } from '../../lib/widgets.js'
 import { showChanges } from './changes.js'
@@ -15,13 +15,13 @@ import { parseAddress, showPath } from './paths.js'
  * @param {Place} place
  * @param {string} query stays in each link
  */
-function breadcrumbs({ medium, name, path, remote }, query) {
+function breadcrumbs({ medium, name, path, remote, title }, query) {
   const elements = path ? path.split('/') : []
   return h('span', { class: 'crumbs' },
     remote
       ? h('a', { class: 'parent', href: remoteLink(remote) }, `Copies at ${remote}`)
       : h('a', { class: 'parent', href: mediumLink(medium) }, `Details of ${medium}`),
-    h('a', { href: filesLink(name) + query }, name),
+    h('a', { href: filesLink(name) + query }, title || name),
     elements.map((element, i) => [
       h('span', { class: 'soft' }, ' / '),
       h('a', { href: filesLink(name, elements.slice(0, i + 1).join('/')) + query }, showPath(element)),
@@ -50,8 +50,8 @@ export async function filesPage({ root, signal, rawArgument, params, setSection 
   setSection(remote ? 'remotes' : 'fs')
   const buttons = h('div', { class: 'row' })
   if (remote) {
-    const copy = { medium, name, path, version, remote, source: name }
-    add(root, pageHead(breadcrumbs(copy, '')))
+    const copy = { medium, name, path, version, remote, source: name, title: params.get('title') ?? '' }
+    add(root, pageHead(breadcrumbs(copy, titleQuery(copy.title))))
     return showDirectory(root, buttons, copy, signal)
   }
   const since = params.get('since') ?? ''

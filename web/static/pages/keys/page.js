@@ -98,7 +98,7 @@ function valuePane(database, signal) {
 }
 
 /** @type {import('../../lib/types.js').Page} */
-export async function keysPage({ root, signal, argument: name, setSection }) {
+export async function keysPage({ root, signal, argument: name, params, setSection }) {
   const [database, version = '', remote] = name.split('@')
   setSection(remote ? 'remotes' : 'db')
   const value = valuePane(name, signal)
@@ -125,7 +125,7 @@ export async function keysPage({ root, signal, argument: name, setSection }) {
   const [{ versions = [] }] = await Promise.all([remote ? { versions: [] } : call('VersionService/ListVersions', { name: database }, signal), pager.start()])
   add(root,
     remote
-      ? pageHead([h('a', { class: 'parent', href: remoteLink(remote) }, `Copies at ${remote}`), `Keys of ${name}`])
+      ? pageHead([h('a', { class: 'parent', href: remoteLink(remote) }, `Copies at ${remote}`), `Keys of ${params.get('title') || name}`])
       : pageHead(['Keys of ', h('a', { href: mediumLink(database) }, database)], versionPicker(database, version, versions)),
     h('div', { class: 'key-browser' }, card(h('div', { class: 'toolbar' }, text, match, type), list, pager.element), value.element))
 }

@@ -2,7 +2,7 @@
 import { call } from '../../lib/api.js'
 import { add, fill, h, update } from '../../lib/dom.js'
 import { bytes, dateTime, plural, shell } from '../../lib/format.js'
-import { filesLink, keysLink } from '../../lib/links.js'
+import { filesLink, keysLink, titleQuery } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
 import { poller } from '../../lib/poll.js'
 import { Table } from '../../lib/table.js'
@@ -23,7 +23,7 @@ import { countStates, noteList, taskTable } from './tasks.js'
 function nameCell(remote, copy) {
   const link = copy.kind === 'fs' ? filesLink : copy.kind === 'db' && keysLink
   return [
-    link ? h('a', { href: link(`${copy.id}@last@${remote}`) }, copyLabel(copy)) : copyLabel(copy),
+    link ? h('a', { href: link(`${copy.id}@last@${remote}`) + titleQuery(copyLabel(copy)) }, copyLabel(copy)) : copyLabel(copy),
     copy.damaged && [' ', pill('damaged', 'bad')],
     copy.mediumDeleted && [' ', pill('medium deleted')],
     h('div', { class: 'soft' }, copy.versionName),
