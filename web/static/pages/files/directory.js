@@ -2,7 +2,7 @@
 import { UserError } from '../../lib/api.js'
 import { add, h } from '../../lib/dom.js'
 import { bytes } from '../../lib/format.js'
-import { filesLink } from '../../lib/links.js'
+import { filesLink, titleQuery } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
 import { poller } from '../../lib/poll.js'
 import { Table } from '../../lib/table.js'
@@ -20,10 +20,10 @@ import { upload } from './upload.js'
  * @param {Place} place
  * @param {Entry} entry
  */
-function nameCell({ name, source, path }, entry) {
+function nameCell({ name, source, path, title }, entry) {
   const text = showPath(entry.path)
   const file = join(path, entry.path)
-  if (entry.type === 'dir') return h('a', { class: 'directory', href: filesLink(name, file) }, text + '/')
+  if (entry.type === 'dir') return h('a', { class: 'directory', href: filesLink(name, file) + titleQuery(title) }, text + '/')
   if (entry.type === 'other') return [text, ' ', pill('special file')]
   return [
     h('a', { href: fileURL(source, file), target: '_blank', rel: 'noopener' }, text),
@@ -43,7 +43,7 @@ function entryTable(place, refresh) {
     const download = `${fileURL(place.source, join(place.path, entry.path))}?download`
     return [
       entry.type === 'file' && h('a', { class: 'minor', href: download, download: true }, 'Download'),
-      !!place.version && button('Restore…', () => restore([entry]), 'link'),
+      !!place.version && !place.remote && button('Restore…', () => restore([entry]), 'link'),
       (entry.type === 'file' || !place.version) && menu(showPath(entry.path), () => [
         entry.type === 'file' && { label: 'Download', run: () => h('a', { href: download, download: true }).click() },
         !place.version && { label: 'Rename…', run: () => renameEntry(place, entry).then(refresh) },
@@ -58,7 +58,7 @@ function entryTable(place, refresh) {
     searchText: entry => showPath(entry.path),
     sort: 'Name',
     empty: place.version ? 'This directory was empty.' : 'This directory is empty. Drop files or folders here to upload them.',
-    bulkActions: [place.version ? { label: 'Restore…', run: restore } : { label: 'Delete…', run: remove, danger: true }],
+    bulkActions: place.remote ? undefined : [place.version ? { label: 'Restore…', run: restore } : { label: 'Delete…', run: remove, danger: true }],
     columns: [
       { title: 'Name', class: 'name', sortBy: entry => (entry.type === 'dir' ? 'd ' : 'f ') + showPath(entry.path), cell: entry => nameCell(place, entry) },
       { title: 'Size', class: 'number', sortBy: entry => entry.type === 'file' ? entry.size : -1, cell: entry => entry.type === 'file' && bytes(entry.size) },
