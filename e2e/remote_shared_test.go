@@ -146,6 +146,7 @@ func TestRemoteSharedWithRelease(t *testing.T) {
 	newClient := *released
 	newClient.program = current.program
 	newClient.refuses(1, "newer server", "remote", "restore", "vault", "--all", "--from", "01234567")
+	newClient.refuses(1, "--existing needs", "remote", "add", "typo", filepath.Join(dir, "typo"), "--unencrypted", "--existing")
 	released.atoll("remote", "restore", "vault", "--all")
 	current.atoll("remote", "restore", "vault", "--all")
 	wantSameVolume(released, "vm/current", current, "renamed")

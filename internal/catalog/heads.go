@@ -239,6 +239,18 @@ func (c *Catalog) MediaOf(ctx context.Context, ids []atoll.MediumID) (map[atoll.
 	return manyOf(ctx, c, ids, recordKey, decodeMedium)
 }
 
+// LookUpMedia is like MediaOf, but maps a medium without a record to nil. It leaves out only those
+// whose records cannot be decoded.
+func (c *Catalog) LookUpMedia(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]*Medium, error) {
+	return manyOf(ctx, c, ids, recordKey, func(kv KeyValue) (*Medium, error) {
+		if kv.Mod == 0 {
+			return nil, nil
+		}
+		m, err := decodeMedium(kv)
+		return &m, err
+	})
+}
+
 // manyOf reads one key of each of some media.
 func manyOf[T any](ctx context.Context, c *Catalog, ids []atoll.MediumID, key func(atoll.MediumID) string, read func(KeyValue) (T, error)) (map[atoll.MediumID]T, error) {
 	ctx, done := bound(ctx)

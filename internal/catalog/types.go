@@ -344,6 +344,8 @@ type Medium struct {
 	// RestoredFrom is the source (CLUSTER/MEDIUM) of the copy that the medium was restored from.
 	// Older servers drop it, which only makes a later restore ask for an explicit source.
 	RestoredFrom string `json:"restoredFrom,omitempty"`
+	// RestoredCopy is that copy's ID. Older servers drop it too.
+	RestoredCopy string `json:"restoredCopy,omitempty"`
 }
 
 // Base returns the medium's first own ordinal.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -145,6 +146,11 @@ become a new, empty store.`,
 				}
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+				if existing {
+					if err := checkExistingSupported(ctx, c); err != nil {
+						return err
+					}
+				}
 				added, err := c.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: r, Existing: existing})
 				if err != nil {
 					return err
@@ -380,4 +386,14 @@ func (a *App) remoteRemove() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "also end the schedules and tasks that use it")
 	return cmd
+}
+
+// checkExistingSupported refuses --existing at an older server, which would ignore it and create a
+// store. Such a server knows no rules either.
+func checkExistingSupported(ctx context.Context, c *api.Client) error {
+	_, err := c.Remotes.ListRemoteRules(ctx, &atollv1.ListRemoteRulesRequest{})
+	if errors.Is(err, atoll.ErrUnsupported) {
+		return fmt.Errorf("--existing needs a newer server: %w", atoll.ErrUnsupported)
+	}
+	return err
 }

@@ -1,6 +1,8 @@
 package offsite
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -8,6 +10,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 )
 
 // Chooser decides which copies a restore takes. It does no I/O and reads no clock.
@@ -15,6 +18,10 @@ type Chooser struct {
 	Listing
 	// Origins maps the names of this cluster's media to the sources that they were restored from, or to "".
 	Origins map[string]string
+	// Earlier has the restores that created this cluster's media, including incomplete ones, by name.
+	Earlier map[string]EarlierRestore
+	// NewName, unless it is empty, is the name that the result of One will get.
+	NewName string
 	// At, unless it is zero, leaves out later versions. Now is the present time.
 	At, Now time.Time
 	// AllowHoles lets One return a damaged copy whose description can be read.
@@ -43,6 +50,9 @@ func (ch Chooser) One(spec string) (_ Copy, notes []string, err error) {
 	if err == nil {
 		err = ch.checkTimes(h)
 	}
+	if err == nil && byName {
+		err = ch.checkLabels(h, name)
+	}
 	if err != nil {
 		return Copy{}, nil, err
 	}
@@ -52,6 +62,9 @@ func (ch Chooser) One(spec string) (_ Copy, notes []string, err error) {
 	}
 	if c.Location = c.Meta.location(); h.Name == name || h.Name == c.Meta.Name || h.hasSource(name) {
 		c.Location = h.Location
+	}
+	if !versioned {
+		c, notes = ch.preferResumable(h, cmp.Or(ch.NewName, c.Location.Name), c)
 	}
 	if clusterOf(h.source) != ch.cluster {
 		notes = append(notes, fmt.Sprintf("%s is from another cluster: %s", c.Label(), h.describe()))
@@ -65,6 +78,16 @@ func (ch Chooser) One(spec string) (_ Copy, notes []string, err error) {
 		return c, notes, withHolesHint(c.Restorable(), ch.remote)
 	}
 	return c, notes, ch.withListHint(c.Restorable())
+}
+
+// checkLabels refuses to take a medium by name if a damaged label may hide that another has that name.
+func (ch Chooser) checkLabels(chosen history, name string) error {
+	for _, h := range ch.media {
+		if h.damaged && (h.source == chosen.source || !chosen.holds(name) && clusterOf(h.source) == clusterOf(chosen.source)) {
+			return withSourceHint(h.labelError())
+		}
+	}
+	return nil
 }
 
 // holds reports whether a medium is live under a name.
@@ -170,19 +193,29 @@ func (h history) newestIntact() (Copy, bool) {
 type Plan struct {
 	// Copies are to be restored at their Locations. Those of live media come first.
 	Copies []Copy
-	// Missing has an error for each live medium whose newest copy is not restored.
+	// Running has the jobs of earlier restores that still fill some of the media.
+	Running []catalog.RemoteJob
+	// Missing has an error for each thing that is not restored as it should be.
 	Missing []error
 	// Notes name the other media that are left out, and what else a user should know.
 	Notes []string
 	// Clusters has the IDs of the clusters whose copies were considered.
 	Clusters []string
 
-	groups map[string]*group // groups says from which group each source is taken.
+	laterSnapshots map[string]string
+	groups         map[string]groupChoice // groups says from which group each source is taken.
 }
 
-// LeaveOut records why the medium at a location is not restored from its newest copy.
+// CollisionError marks an error other than ErrExist whose cause is that two entries claim one name.
+type CollisionError struct{ Err error }
+
+func (e CollisionError) Error() string { return e.Err.Error() }
+func (e CollisionError) Unwrap() error { return e.Err }
+
+// LeaveOut records why the medium at a location is not restored from its newest copy. That is a
+// failure, unless the medium was deleted and another claims its name.
 func (p *Plan) LeaveOut(l Location, why error) {
-	if l.Deleted {
+	if l.Deleted && (errors.Is(why, atoll.ErrExist) || errors.As(why, new(CollisionError))) {
 		p.Notes = append(p.Notes, fmt.Sprintf("passed over: %v", why))
 	} else {
 		p.Missing = append(p.Missing, why)
@@ -207,12 +240,19 @@ func (ch Chooser) All() (p Plan, err error) {
 		}
 		h := early[0]
 		h.Location = ch.locationThen(h)
+		if h.damaged {
+			p.Missing = append(p.Missing, h.labelError())
+		}
 		switch {
 		case h.Name == "" || h.source == "":
 			p.LeaveOut(h.Location, h.copies[0].Restorable())
 		case ch.Origins[h.Name] == h.source || ch.isLocal(h) && whole.holds(h.Name):
 			present[h.Name] = true
-			p.Notes = append(p.Notes, fmt.Sprintf("%s is left as it is: it is here already", h.describe()))
+			if j := ch.Earlier[h.Name].Job; j.ID != "" && j.Active() {
+				p.Running = append(p.Running, j)
+			} else {
+				p.Notes = append(p.Notes, fmt.Sprintf("%s is left as it is: it is here already", h.describe()))
+			}
 			if err := h.copies[len(h.copies)-1].Restorable(); err != nil {
 				p.LeaveOut(h.Location, err)
 			}
@@ -235,8 +275,8 @@ func (ch Chooser) planName(p *Plan, name string, media []history, taken bool) {
 	for _, h := range media {
 		switch {
 		case err != nil && !taken:
-			p.LeaveOut(h.Location, fmt.Errorf("%s is one of %d media of that name; restore it by its source, or choose a cluster with --from: %w",
-				h.describe(), len(media), atoll.ErrInvalid))
+			p.LeaveOut(h.Location, CollisionError{fmt.Errorf("%s is one of %d media of that name; restore it by its source, or choose a cluster with --from: %w",
+				h.describe(), len(media), atoll.ErrInvalid)})
 		case taken || h.source != chosen.source:
 			p.LeaveOut(h.Location, fmt.Errorf("%s: another medium of that name %w", h.describe(), atoll.ErrExist))
 		default:
@@ -256,7 +296,7 @@ func (ch Chooser) planMedium(p *Plan, h history) {
 	}
 	if found {
 		c.Location = h.Location
-		p.addFromGroup(c)
+		ch.addFromGroup(p, h, c)
 	}
 }
 

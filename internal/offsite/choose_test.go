@@ -190,3 +190,24 @@ func TestCopyFromTheFutureBecomesOverdue(t *testing.T) {
 		t.Errorf("after the rewind: %+v", c)
 	}
 }
+
+func TestDeletedMediumIsExcusedOnlyByCollision(t *testing.T) {
+	ch := chooserOf(stored("x", "a", 1, 1, ""), stored("x", "a", 2, 2, "d"), stored("y", "b", 1, 1, ""), stored("z", "b", 1, 1, ""))
+	for i := range ch.media {
+		ch.media[i].Deleted = true
+	}
+	p, err := ch.All()
+	p.LeaveOut(Location{Deleted: true}, atoll.ErrUnreachable)
+	if err != nil || len(p.Missing) != 2 || len(p.Notes) != 2 {
+		t.Errorf("missing %v, notes %q, %v", p.Missing, p.Notes, err)
+	}
+}
+
+func TestDamagedLabel(t *testing.T) {
+	ch := Chooser{Listing: newListing("vault", []Copy{stored("x", "a", 1, 1, "")}, map[string]label{"cluster/x": parseLabel([]byte{})})}
+	wantChoice(t, ch, "a", atoll.ErrCorrupt)
+	wantChoice(t, ch, "cluster/x", "x-x00000010")
+	if p, err := ch.All(); err != nil || labels(p.Copies) != "a@1" || len(p.Missing) != 1 {
+		t.Errorf("%q, missing %v, %v", labels(p.Copies), p.Missing, err)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -12,14 +13,14 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
-// groups returns the groups of each series until ch.At, the newest first.
-func (ch Chooser) groups() map[series][]*group {
-	all := groupsOf(ch.until(ch.media))
-	for s, groups := range all {
-		all[s] = filter(groups, func(g *group) bool { return ch.At.IsZero() || !g.Time.After(ch.At) })
-	}
-	return all
+// groupChoice is the group that a medium is taken from.
+type groupChoice struct {
+	*group
+	follows string // follows names the medium whose earlier restore has decided the choice, if any.
 }
+
+// justAfter returns a value for --at that includes a time.
+func justAfter(t time.Time) string { return t.Add(time.Second).UTC().Format(time.RFC3339) }
 
 func (g *group) describe() string {
 	return fmt.Sprintf("the group %q of %s", g.Series, g.Time.UTC().Format(time.RFC3339))
@@ -30,11 +31,14 @@ func (g *group) restoresAll(sources []string) bool {
 }
 
 // substitute returns the group's copy of a medium in place of a newer one, and notes that in p.
-func (g *group) substitute(p *Plan, newest Copy) Copy {
+func (g groupChoice) substitute(p *Plan, newest Copy) Copy {
 	c := g.copies[newest.Medium]
 	if c.Location = newest.Location; c.Version != newest.Version {
-		p.Notes = append(p.Notes, fmt.Sprintf("passed over: %s, since not all its group has a copy of that instant; taking %s from %s",
-			newest.Label(), c.Label(), g.describe()))
+		why := "since not all its group has a copy of that instant"
+		if g.follows != "" {
+			why = fmt.Sprintf("to match the earlier restore of %q", g.follows)
+		}
+		p.Notes = append(p.Notes, fmt.Sprintf("passed over: %s, %s; taking %s from %s", newest.Label(), why, c.Label(), g.describe()))
 	}
 	return c
 }
@@ -42,26 +46,42 @@ func (g *group) substitute(p *Plan, newest Copy) Copy {
 // Together changes a plan that has the result of One for each of specs, so that media of one series
 // come from the newest group that has them all. A copy that was named by version or ID stays.
 func (ch Chooser) Together(p *Plan, specs []string) error {
-	groups := ch.groups()
+	all := ch.grouping(math.MaxInt)
+	groups := all.groups
 	members, free := map[series]int{}, map[int]bool{}
 	for i, c := range p.Copies {
 		_, byName, _ := ch.lookup(specs[i])
 		if free[i] = !strings.Contains(specs[i], "@") && (byName || history{source: c.Medium}.hasSource(specs[i])); free[i] {
-			members[c.series()]++
-			// A former name does not stand for the medium's later copies.
-			groups[c.series()] = filter(groups[c.series()], func(g *group) bool { return g.restores(c.Medium) && g.copies[c.Medium].ID <= c.ID })
+			s := all.seriesOf[c.Medium]
+			members[s]++
+			groups[s] = filter(groups[s], func(g *group) bool {
+				member, found := g.copies[c.Medium]
+				// A former name does not stand for the medium's later copies.
+				return found && (ch.AllowHoles || member.Version == c.Version || g.restores(c.Medium)) && member.ID <= c.ID
+			})
 		}
 	}
 	var chosen []Copy
+	later := ch.laterSnapshots()
 	for i, c := range p.Copies {
-		if s := c.series(); free[i] && s.name != "" && members[s] > 1 {
+		if s := all.seriesOf[c.Medium]; free[i] && s.name != "" && members[s] > 1 {
 			if len(groups[s]) == 0 {
 				return api.WithHint(fmt.Errorf("%q and the other media of %q have no copies of one instant: %w", specs[i], s.name, atoll.ErrInvalid),
 					"to restore different instants, name their versions, or restore one medium at a time")
 			}
-			p.Copies[i] = groups[s][0].substitute(p, c)
+			h := ch.media[slices.IndexFunc(ch.media, func(h history) bool { return h.source == c.Medium })]
+			if err := h.checkCurrent(groups[s][0], c); err != nil {
+				return err
+			}
+			if g := groups[s][0]; g.copies[c.Medium].Version != c.Version {
+				p.Copies[i] = groupChoice{group: g}.substitute(p, c)
+			}
 		}
 		if free[i] {
+			other := later[p.Copies[i].Meta.Group]
+			if other != c.Location.Name && slices.ContainsFunc(p.Copies, func(c Copy) bool { return c.Location.Name == other }) {
+				return otherInstant(p.Copies[i], other)
+			}
 			chosen = append(chosen, p.Copies[i])
 		}
 	}
@@ -82,16 +102,14 @@ func ungrouped(chosen []Copy) []string {
 
 // chooseGroups decides from which group All takes each live medium that belongs to a series.
 func (ch Chooser) chooseGroups(p *Plan) {
-	members := map[series][]string{}
+	grouped := ch.grouping(2) // As in bestGroup, only one scheduled group is passed over.
+	all, members := grouped.groups, map[series][]history{}
 	for _, h := range ch.until(ch.media) {
-		readable := filter(h.copies, func(c Copy) bool { return c.Unreadable == nil })
-		if len(readable) > 0 && !ch.locationThen(h).Deleted {
-			s := readable[len(readable)-1].series()
-			members[s] = append(members[s], h.source)
+		if s := grouped.seriesOf[h.source]; s.name != "" && !ch.locationThen(h).Deleted {
+			members[s] = append(members[s], h)
 		}
 	}
-	p.groups = map[string]*group{}
-	all := ch.groups()
+	p.groups, p.laterSnapshots = map[string]groupChoice{}, ch.laterSnapshots()
 	byName := func(a, b series) int { return cmp.Or(cmp.Compare(a.cluster, b.cluster), cmp.Compare(a.name, b.name)) }
 	for _, s := range slices.SortedFunc(maps.Keys(all), byName) {
 		// A medium that a complete group lacks had left the series by then, and belongs with older groups.
@@ -100,28 +118,36 @@ func (ch Chooser) chooseGroups(p *Plan) {
 			if n == 0 {
 				n = len(groups)
 			}
-			p.chooseGroup(groups[:n], members[s])
+			ch.chooseGroup(p, groups[:n], all[s], members[s])
 			groups = groups[n:]
 		}
 	}
 }
 
-// chooseGroup picks one of groups, given the newest first, for those of sources that occur in them
-// and have none yet.
-func (p *Plan) chooseGroup(groups []*group, sources []string) {
+// chooseGroup picks one of groups, given the newest first, for those of media that occur in them
+// and have none yet. An earlier restore may have begun any of all.
+func (ch Chooser) chooseGroup(p *Plan, groups, all []*group, media []history) {
 	known := map[string]bool{}
 	for _, g := range groups {
 		for source := range g.copies {
 			known[source] = true
 		}
 	}
-	sources = filter(sources, func(source string) bool { return known[source] && p.groups[source] == nil })
+	media = filter(media, func(h history) bool { return known[h.source] && p.groups[h.source] == groupChoice{} })
+	var sources []string
+	for _, h := range media {
+		sources = append(sources, h.source)
+	}
 	best := bestGroup(groups, sources)
+	if best == nil && len(sources) > 1 {
+		p.Missing = append(p.Missing, fmt.Errorf("group of %q (its media come from different instants): %w", groups[0].Series, atoll.ErrNotExist))
+	}
 	if len(sources) == 0 || best == nil {
 		return
 	}
+	choice := ch.continueGroup(best, all, media)
 	for _, source := range sources {
-		p.groups[source] = best
+		p.groups[source] = choice
 	}
 	if n := best.Size - len(known); n > 0 {
 		p.Missing = append(p.Missing, fmt.Errorf("copy of %d of the %d media in %s: %w", n, best.Size, best.describe(), atoll.ErrNotExist))
@@ -149,14 +175,23 @@ func bestGroup(groups []*group, sources []string) (best *group) {
 }
 
 // addFromGroup plans the restore of a medium from its group, given its newest intact copy.
-func (p *Plan) addFromGroup(c Copy) {
+func (ch Chooser) addFromGroup(p *Plan, h history, c Copy) {
 	switch g := p.groups[c.Medium]; {
-	case g == nil:
-		p.Copies = append(p.Copies, c)
+	case g.group == nil:
+		c, notes := ch.preferResumable(h, h.Name, c)
+		if other := cmp.Or(g.follows, p.laterSnapshots[c.Meta.Group]); other != "" {
+			p.LeaveOut(c.Location, otherInstant(c, other))
+			return
+		}
+		p.Copies, p.Notes = append(p.Copies, c), append(p.Notes, notes...)
 	case g.restores(c.Medium):
+		if err := h.checkCurrent(g.group, c); err != nil && g.follows == "" {
+			p.LeaveOut(c.Location, err)
+			return
+		}
 		p.Copies = append(p.Copies, g.substitute(p, c))
 	default:
-		at := cmp.Or(c.Meta.Member.Time, c.Time).Add(time.Second).UTC().Format(time.RFC3339)
+		at := justAfter(cmp.Or(c.Meta.Member.Time, c.Time))
 		p.LeaveOut(c.Location, fmt.Errorf("copy of %q in %s (%s is of another instant; name it, or try --at %s): %w",
 			c.Location.Name, g.describe(), c.Label(), at, atoll.ErrNotExist))
 	}

@@ -13,20 +13,31 @@ import (
 
 // storeOf lists a store with successive groups of the rule "r". Each is written HOUR:MEDIA, with a letter
 // for each medium that has arrived, a capital if it is damaged, and "-" for each that has not. A
-// trailing "!" marks copies by command.
+// trailing "!" marks copies by command. A suffix "/RULE" names another rule or none, and a final "~"
+// marks copies without a group.
 func storeOf(groups string) Listing {
 	var copies []Copy
 	for i, text := range strings.Fields(groups) {
 		var hour int
 		var media string
 		_, _ = fmt.Sscanf(text, "%d:%s", &hour, &media)
+		media, separate := strings.CutSuffix(media, "~")
+		media, rule, other := strings.Cut(media, "/")
+		if !other {
+			rule = "r"
+		}
 		media, manual := strings.CutSuffix(media, "!")
 		for _, letter := range strings.ReplaceAll(media, "-", "") {
 			name := strings.ToLower(string(letter))
 			c := stored(name, name, uint64(i+1), float64(hour), "")
-			c.Damaged, c.Meta.Member = name != string(letter), catalog.CopyGroup{Series: "r", ID: fmt.Sprint(i), Time: c.Time}
+			c.Damaged, c.Meta.Member = name != string(letter), catalog.CopyGroup{Series: rule, ID: fmt.Sprint(i), Time: c.Time}
 			if !manual {
-				c.Meta.Scheduled, c.Meta.Rule, c.Meta.Member.Size = true, "r", len(media)
+				c.Meta.Scheduled, c.Meta.Rule, c.Meta.Member.Size = true, rule, len(media)
+			}
+			if separate {
+				c.Meta.Member = catalog.CopyGroup{Series: rule}
+			} else if rule == "" {
+				c.Meta.Member, c.Meta.Group = catalog.CopyGroup{}, fmt.Sprint(i)
 			}
 			copies = append(copies, c)
 		}
@@ -52,6 +63,18 @@ func TestRestoreTakesOneGroup(t *testing.T) {
 		{"never together", "1:a- 2:-b", "b@2", 1, ""},
 		{"the clock was ahead", "900:ab 2:ab", "a@2 b@2", 0, "a@2 b@2"},
 		{"one medium by command", "1:ab 2:a! 3:a!", "a@1 b@1", 0, "a@1 b@1"},
+		{"separate snapshots", "1:ab 2:ab~", "a@1 b@1", 0, "a@1 b@1"},
+		{"separate snapshots twice", "1:ab 2:ab~ 3:ab~", "", 2, ""},
+		{"only separate snapshots", "1:ab~", "a@1 b@1", 1, ""},
+		{"a new rule was interrupted", "1:ab 2:a-/new", "a@1 b@1", 0, "a@1 b@1"},
+		{"a new rule keeps failing", "1:ab 2:a-/new 3:a-/new", "a@3 b@1", 1, "a@1 b@1"},
+		{"the rule was split", "1:ab 2:a/x 3:b/y", "a@2 b@3", 0, "a@2 b@3"},
+		{"one medium after the rule", "1:ab 2:a!/~", "b@1", 1, ""},
+		{"all after the rule", "1:ab 2:ab!/", "a@2 b@2", 0, "a@2 b@2"},
+		{"by command after leaving", "1:ab 2:b 3:a!/~", "a@3 b@2", 0, "a@3 b@2"},
+		{"alone on a schedule", "1:ab 2:a/~", "a@2 b@1", 0, "a@2 b@1"},
+		{"release 0.2.0", "1:ab/~ 2:a/~", "a@2 b@1", 0, "a@2 b@1"},
+		{"upgraded", "1:ab/~ 2:ab", "a@2 b@2", 0, "a@2 b@2"},
 		{"all by command", "1:ab 2:ab!", "a@2 b@2", 0, "a@2 b@2"},
 	} {
 		ch := Chooser{Listing: storeOf(c.groups)}
@@ -73,6 +96,12 @@ func TestRestoreTakesOneGroup(t *testing.T) {
 	released := Chooser{Listing: newListing("vault", []Copy{stored("a", "a", 1, 0, "s"), stored("b", "b", 1, 0, "s")}, nil)}
 	if p, err := planNamed(t, released, "a", "b"); err != nil || !strings.Contains(fmt.Sprint(p.Notes), "not of one instant") {
 		t.Errorf("copies without groups: %q, %v", p.Notes, err)
+	}
+}
+
+func TestGroupWithHoles(t *testing.T) {
+	if p, err := planNamed(t, Chooser{Listing: storeOf("1:ab 2:aB"), AllowHoles: true}, "a", "b"); err != nil || labels(p.Copies) != "a@2 b@2" {
+		t.Errorf("%q, %v", labels(p.Copies), err)
 	}
 }
 

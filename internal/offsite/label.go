@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -47,14 +48,24 @@ type label struct {
 	Location
 	After string    `json:"after"`         // A copy with a higher ID than After supersedes the label.
 	Time  time.Time `json:"time,omitzero"` // Time is when Name or Deleted changed.
+
+	damaged bool // The store has a label that cannot be read.
 }
 
-// parseLabel returns the zero label for one that it cannot read.
+// parseLabel returns the zero label for nil, and for one of another format.
 func parseLabel(data []byte) (l label) {
-	if json.Unmarshal(data, &l) != nil || l.Format != metadataFormat || catalog.ValidateName(l.Name) != nil {
+	err := json.Unmarshal(data, &l)
+	if data == nil || l.Format > metadataFormat || err == nil && l.Format != metadataFormat {
 		return label{}
 	}
+	if err != nil || catalog.ValidateName(l.Name) != nil {
+		return label{damaged: true}
+	}
 	return l
+}
+
+func (h history) labelError() error {
+	return fmt.Errorf("the label of %s is damaged, so a rename or deletion may be lost: %w", h.describe(), atoll.ErrCorrupt)
 }
 
 // movedTo returns the label of a medium that is found at a location. A purged medium has no name
@@ -66,20 +77,27 @@ func (l label) movedTo(to Location, now time.Time) label {
 	if to.Name != l.Name || to.Deleted != l.Deleted {
 		l.Time = now.UTC()
 	}
-	l.Location = to
+	l.Location, l.damaged = to, false
 	return l
 }
 
-// locate looks up media in the catalog.
+// locate looks up media in the catalog. It leaves out those whose records cannot be decoded.
 func locate(ctx context.Context, cat *catalog.Catalog, ids []atoll.MediumID) (map[atoll.MediumID]Location, error) {
-	records, err := cat.MediaOf(ctx, ids)
+	records, err := cat.LookUpMedia(ctx, ids)
 	if err != nil {
 		return nil, err
 	}
 	found, owners := map[atoll.MediumID]Location{}, map[string]string{}
 	for _, id := range ids {
-		rec, exists := records[id]
-		l := Location{Name: rec.Name, Deleted: !exists || rec.State != catalog.MediumLive}
+		rec, known := records[id]
+		if !known {
+			continue
+		}
+		if rec == nil {
+			found[id] = Location{Deleted: true}
+			continue
+		}
+		l := Location{Name: rec.Name, Deleted: rec.State != catalog.MediumLive}
 		if !l.Deleted {
 			if l.DirOwners, err = dirOwners(ctx, cat, rec.Name, owners); err != nil {
 				return nil, err

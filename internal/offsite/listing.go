@@ -64,7 +64,9 @@ func newListing(remote string, copies []Copy, labels map[string]label) Listing {
 		l.media[len(l.media)-1].add(c)
 	}
 	for i, h := range l.media {
-		if stored := labels[h.source]; stored.After >= h.After {
+		if stored := labels[h.source]; stored.damaged {
+			l.media[i].damaged = true
+		} else if stored.After >= h.After {
 			l.media[i].label = stored
 		}
 	}
@@ -123,13 +125,14 @@ func (s *Store) ListingFor(ctx context.Context, cat *catalog.Catalog) (Listing, 
 	return l, err
 }
 
-// relocate applies the locations of a cluster's media, and returns the media whose labels have changed.
+// relocate applies the locations of a cluster's media, and returns the media whose labels have changed
+// or are damaged.
 func (l *Listing) relocate(cluster string, locations map[atoll.MediumID]Location, now time.Time) (changed []history) {
 	l.cluster = cluster
 	for i, h := range l.media {
 		id, ours := h.idIn(cluster)
 		to, known := locations[id]
-		if next := h.movedTo(to, now); ours && known && next.Name != "" && !next.equal(h.Location) {
+		if next := h.movedTo(to, now); ours && known && next.Name != "" && (h.damaged || !next.equal(h.Location)) {
 			l.media[i].label = next
 			changed = append(changed, l.media[i])
 		}

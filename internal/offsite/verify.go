@@ -35,7 +35,9 @@ func (r *Runner) verify(ctx context.Context, store *Store, j *job) error {
 		return failure
 	case err == nil && len(lost) == 0:
 		j.note("%d of %d copies intact", len(result.Copies), len(result.Copies))
-		return nil
+		if err = store.verifyLabels(ctx, result.Copies); !errors.Is(err, atoll.ErrCorrupt) {
+			return err
+		}
 	case len(damaged) > 0:
 		err = fmt.Errorf("%d of %d copies at remote %q are damaged: %w", len(damaged), len(result.Copies), j.Remote, atoll.ErrCorrupt)
 	case err == nil:
@@ -54,6 +56,17 @@ func (r *Runner) verify(ctx context.Context, store *Store, j *job) error {
 		j.note("%s has lost its last good copy", name)
 	}
 	return api.WithHint(err, fmt.Sprintf("a new copy sends the lost data again: %q", "atoll remote copy "+j.Remote+" NAME"))
+}
+
+// verifyLabels returns ErrCorrupt if the medium of one of the copies has a damaged label.
+func (s *Store) verifyLabels(ctx context.Context, copies []remote.Copy) error {
+	list, err := s.listWith(ctx, func(context.Context, string) ([]remote.Copy, error) { return copies, nil }, "")
+	for _, h := range list.media {
+		if h.damaged {
+			return h.labelError()
+		}
+	}
+	return err
 }
 
 func prune(ctx context.Context, store *Store, j *job) error {

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -19,7 +20,7 @@ func (r *Remote) SetLabel(ctx context.Context, medium string, label []byte) erro
 	return r.put(ctx, kindLabel, r.sealer.mediumDir(medium).labelName(), label)
 }
 
-// Labels returns the label of each medium, or nil where it is missing or damaged.
+// Labels returns the label of each medium. A missing one is nil, and a damaged one is empty but not nil.
 func (r *Remote) Labels(ctx context.Context, media []string) ([][]byte, error) {
 	prefix := labelsPrefix
 	if len(media) == 1 {
@@ -33,6 +34,9 @@ func (r *Remote) Labels(ctx context.Context, media []string) ([][]byte, error) {
 	err = inParallel(ctx, smallRequests, len(media), func(ctx context.Context, _ *struct{}, i int) (err error) {
 		if name := r.sealer.mediumDir(media[i]).labelName(); listed[name] {
 			labels[i], err = r.get(ctx, kindLabel, name, 0)
+		}
+		if errors.Is(err, atoll.ErrCorrupt) {
+			labels[i] = []byte{}
 		}
 		if isDamage(err) {
 			return nil

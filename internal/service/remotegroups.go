@@ -51,17 +51,36 @@ func (b *Backend) wantTogether(ctx context.Context, remote string, names []strin
 	return nil
 }
 
-// joinSeries marks the copies by command of media that have a rule, so that a restore takes them only
-// if the rule's other media have copies of the same instant. The jobs in current copy the present
-// state, for which made are the new versions.
+// joinSeries marks the copies by command of media that have a rule or a remote schedule, so that a
+// restore takes them only if the series' other media have copies of the same instant. The jobs in
+// current copy the present state, for which made are the new versions.
 func joinSeries(st *catalog.State, jobs []catalog.RemoteJob, current map[int]bool, made []*atollv1.Version) {
 	group := mediaset.CopyGroup("", 0, made)
 	for i, j := range jobs {
-		if rule, ruled := st.RuleOf(j.Remote, j.Name); ruled {
+		if series := seriesOf(st, j); series != "" {
 			if current[i] {
 				jobs[i].Group = group
 			}
-			jobs[i].Group.Series = rule.Name
+			jobs[i].Group.Series = series
 		}
 	}
+}
+
+// seriesOf returns the series of a job's medium, even if its rule is paused, or "".
+func seriesOf(st *catalog.State, j catalog.RemoteJob) string {
+	if rule, ruled := st.RuleOf(j.Remote, j.Name); ruled {
+		return rule.Name
+	}
+	if c := st.RemoteCopies[catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}]; c.Scheduled {
+		return catalog.ScheduleSeries(c.Interval)
+	}
+	resumed := catalog.State{RemoteRules: map[string]catalog.RemoteRule{}}
+	for name, rule := range st.RemoteRules {
+		rule.Paused = false
+		resumed.RemoteRules[name] = rule
+	}
+	if rule, ruled := resumed.RuleOf(j.Remote, j.Name); ruled {
+		return rule.Name
+	}
+	return ""
 }

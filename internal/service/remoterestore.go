@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -47,9 +48,15 @@ func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromR
 	if q.All && !q.MediaOnly {
 		b.restoreCluster(ctx, store, q, plan, out)
 	}
+	for _, j := range plan.Running {
+		out.Tasks = append(out.Tasks, jobTask(j))
+	}
 	var leaseErr error
 	for _, c := range plan.Copies {
 		id, err := b.startRestore(ctx, q, c, out)
+		if err == nil && q.All && c.Location.Deleted {
+			out.Notes = append(out.Notes, fmt.Sprintf("%s had been deleted, and is restored from %s", c.Location.Name, c.Label()))
+		}
 		switch {
 		case err != nil && (!q.All || ctx.Err() != nil):
 			return nil, err
@@ -81,7 +88,7 @@ func (b *Backend) newChooser(ctx context.Context, store *offsite.Store, q *atoll
 		return ch, err
 	}
 	ch.Now, ch.Origins = time.Now(), map[string]string{}
-	ch.AllowHoles = q.AllowHoles
+	ch.AllowHoles, ch.NewName = q.AllowHoles, q.NewName
 	if q.At != nil {
 		ch.At = q.At.AsTime()
 	}
@@ -91,6 +98,9 @@ func (b *Backend) newChooser(ctx context.Context, store *offsite.Store, q *atoll
 		asked[name] = true
 	}
 	jobs := b.cat.State().RemoteJobs
+	if ch.Earlier, err = b.unfinishedRestores(ctx, jobs); err != nil {
+		return ch, err
+	}
 	for _, name := range ch.Names() {
 		if !q.All && !asked[name] {
 			continue
@@ -101,9 +111,28 @@ func (b *Backend) newChooser(ctx context.Context, store *offsite.Store, q *atoll
 		}
 		if err == nil && !abandonedRestore(rec, jobs) {
 			ch.Origins[name] = rec.RestoredFrom
+			ch.Earlier[name] = offsite.EarlierRestore{CopyID: rec.RestoredCopy, Job: ch.Earlier[name].Job}
 		}
 	}
 	return ch, nil
+}
+
+// unfinishedRestores returns the restores among jobs that run or have failed, by their media's present names.
+func (b *Backend) unfinishedRestores(ctx context.Context, jobs map[string]catalog.RemoteJob) (map[string]offsite.EarlierRestore, error) {
+	byMedium := map[atoll.MediumID]catalog.RemoteJob{}
+	for _, j := range jobs {
+		if j.Kind == catalog.JobRestore && (j.Active() || j.Error != "") {
+			byMedium[j.Medium] = j
+		}
+	}
+	records, err := b.cat.MediaOf(ctx, slices.Collect(maps.Keys(byMedium)))
+	byName := map[string]offsite.EarlierRestore{}
+	for id, rec := range records {
+		if rec.State == catalog.MediumLive {
+			byName[rec.Name] = offsite.EarlierRestore{CopyID: byMedium[id].CopyID, Job: byMedium[id]}
+		}
+	}
+	return byName, err
 }
 
 // planRestore returns the copies that a request asks for.
@@ -168,7 +197,7 @@ func (b *Backend) restoreDirectories(ctx context.Context, m catalog.Medium, reco
 			return err
 		}
 		if e.Dir == nil {
-			return fmt.Errorf("%q is not a directory: %w", path, atoll.ErrInvalid)
+			return offsite.CollisionError{Err: fmt.Errorf("%q is not a directory: %w", path, atoll.ErrInvalid)}
 		}
 		inherited = e.Dir.Owner
 	}
@@ -198,7 +227,7 @@ func (b *Backend) checkRestoreTarget(ctx context.Context, name, owner string) (a
 
 // startRestore creates the medium for a copy, and adds the task that fills it to out.
 func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, out *atollv1.RemoteTasks) (atoll.MediumID, error) {
-	m := catalog.Medium{Name: cmp.Or(q.NewName, c.Location.Name), Owner: cmp.Or(c.Meta.Owner, catalog.Root), RestoredFrom: c.Medium}
+	m := catalog.Medium{Name: cmp.Or(q.NewName, c.Location.Name), Owner: cmp.Or(c.Meta.Owner, catalog.Root), RestoredFrom: c.Medium, RestoredCopy: c.ID}
 	abandoned, err := b.checkRestoreTarget(ctx, m.Name, m.Owner)
 	if err == nil && abandoned != 0 {
 		if resumed, err := b.resumeRestore(ctx, q, c, abandoned, out); resumed || err != nil {
