@@ -24,7 +24,7 @@ func TestRemoteRestoreAgain(t *testing.T) {
 	production.atoll("rm", "gone", "dir", "--now", "--yes")
 	production.atoll("remote", "rule", "set", "nightly", "vault", "data", "wal", "--keep", "yearly=2")
 	eventually(t, "the store has a group and the deletions", func() bool {
-		out := drill.atoll("remote", "copies", "vault")
+		out, _, _ := strings.Cut(drill.atoll("remote", "copies", "vault"), "unfinished")
 		return strings.Contains(out, "data@1") && strings.Contains(out, "wal@1") && strings.Count(out, "(medium deleted)") == 2
 	})
 	production.atoll("remote", "rule", "pause", "nightly")

@@ -149,6 +149,9 @@ func (ch Chooser) chooseGroup(p *Plan, groups, all []*group, media []history) {
 	for _, source := range sources {
 		p.groups[source] = choice
 	}
+	if i := slices.IndexFunc(groups, func(g *group) bool { return g.Size > 0 }); best.Size == 0 && i >= 0 {
+		best = groups[i] // Only a scheduled group says how many media there are.
+	}
 	if n := best.Size - len(known); n > 0 {
 		p.Missing = append(p.Missing, fmt.Errorf("copy of %d of the %d media in %s: %w", n, best.Size, best.describe(), atoll.ErrNotExist))
 	}

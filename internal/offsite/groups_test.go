@@ -59,6 +59,7 @@ func TestRestoreTakesOneGroup(t *testing.T) {
 		{"a medium keeps failing", "1:abc 2:a-c 3:a-c", "a@3 c@3", 1, "a@1 b@1"},
 		{"that, and interrupted", "1:abc 2:a-c 3:a--", "a@2 c@2", 1, "a@1 b@1"},
 		{"a medium never arrived", "1:ab 2:ab-", "a@2 b@2", 1, "a@2 b@2"},
+		{"that, and copies by command", "1:ab- 2:ab!", "a@2 b@2", 1, "a@2 b@2"},
 		{"a new medium is ahead", "1:ab 2:a-c", "a@1 b@1", 1, "a@1 b@1"},
 		{"media left the rule", "1:abc 2:a-c 3:c", "a@1 b@1 c@3", 0, "a@1 b@1"},
 		{"never together", "1:a- 2:-b", "b@2", 1, ""},
