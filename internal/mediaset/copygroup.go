@@ -8,7 +8,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// CopyGroup returns a new group for the copies of versions that were just made, or the zero group if
+// CopyGroup returns a new group for the copies of versions that were just made, or only the series if
 // they are not of one instant. It ignores nil versions. There are no groups below LevelRules,
 // because an older primary would store its copy without one.
 func CopyGroup(cluster catalog.Cluster, series string, size int, versions []*atollv1.Version) catalog.CopyGroup {
@@ -19,7 +19,7 @@ func CopyGroup(cluster catalog.Cluster, series string, size int, versions []*ato
 	group := catalog.CopyGroup{Series: series, ID: NewID(), Size: size}
 	for _, v := range versions {
 		if v.Group == "" && len(versions) > 1 {
-			return catalog.CopyGroup{}
+			return catalog.CopyGroup{Series: series}
 		}
 		if made := v.Time.AsTime(); made.After(group.Time) {
 			group.Time = made
