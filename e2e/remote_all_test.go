@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
-	"regexp"
 
 	"github.com/atollstore/atoll/internal/remote"
 	"github.com/atollstore/atoll/internal/remote/objstore"
