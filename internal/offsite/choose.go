@@ -209,7 +209,10 @@ type Plan struct {
 // CollisionError marks an error other than ErrExist whose cause is that two entries claim one name.
 type CollisionError struct{ Err error }
 
+// Error implements error.
 func (e CollisionError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the kind of the error.
 func (e CollisionError) Unwrap() error { return e.Err }
 
 // LeaveOut records why the medium at a location is not restored from its newest copy. That is a
