@@ -27,6 +27,7 @@ func (s *server) sameVolume(other *server, name string) {
 
 // A snapshot that can never arrive is abandoned. Restoring metadata from before a promotion loses no write.
 func TestMirrorRecovers(t *testing.T) {
+	tiertest.Extended(t)
 	t.Parallel()
 	east, c := startServer(t, "--replicas", "1"), &cluster{t: t, nbd: true}
 	controller := c.join("controller", "--replicas", "1")

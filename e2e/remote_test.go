@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // remoteMarker is in the data and the descriptions of media, and must not be in an encrypted store.
@@ -166,6 +168,7 @@ func storedFiles(t *testing.T, dir, text string) (sizes map[string]int, total in
 
 // Copies in a directory, from the key to the restore. The cases share a server, and follow each other.
 func TestRemoteDirectory(t *testing.T) {
+	tiertest.Extended(t)
 	t.Parallel()
 	s := startServer(t)
 	dir := tempDir(t)

@@ -257,7 +257,7 @@ func (d *drill) finish(t *testing.T) {
 
 // A cluster of five servers goes once through what it must survive.
 func TestChaos(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	if !inWorld(t, "fio") {
 		return
 	}

@@ -74,6 +74,7 @@ func TestGuestBlockdev(t *testing.T) {
 // TestGuestAttach runs "atoll volume attach" in the guest, and kills and restarts
 // the server under the device in the end.
 func TestGuestAttach(t *testing.T) {
+	tiertest.Extended(t)
 	l := needLab(t)
 	s := newServer(t, l)
 	s.start()

@@ -70,7 +70,7 @@ func TestScrubRepairs(t *testing.T) {
 
 // A node that becomes slow beside the others is told of.
 func TestSlowNodeIsTold(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
 	s := healing(t)
 	defer mustStop(t, s)
