@@ -100,7 +100,9 @@ func TestRemoteRestoreAdministrators(t *testing.T) {
 		}
 	}
 	from := regexp.MustCompile(`([0-9a-f]{8})/`).FindStringSubmatch(used.atoll("remote", "copies", "vault"))[1]
-	restore(1)
+	if used.refuses(2, `left out: administrator "alice"`, "remote", "restore", "vault", "--all"); len(used.accounts()) != 1 {
+		t.Errorf("users without --from: %+v", used.accounts())
+	}
 	restore(2, "--from", from)
 	used.atoll("user", "rm", "alice")
 	restore(1, "--from", from)
@@ -207,7 +209,10 @@ func restoreAllVersions(old, fresh *server, store string) {
 	fresh.start()
 	fresh.atoll("quota", "disk", "none") // This applies the owner's quota, without waiting for the next count.
 	fresh.atoll("remote", "limit", "vault", "none")
-	fresh.awaitTask(task.ID)
+	eventually(t, "the restore ends", func() bool { return fresh.task(task.ID).State != "running" })
+	if ended := fresh.task(task.ID); ended.State != "failed" || !strings.Contains(ended.Error, "without 1 of its earlier versions") {
+		t.Errorf("the restore without a version: %+v", ended)
+	}
 	for _, spec := range []string{"disk@first", "disk@small", "disk@large", "disk"} {
 		wantSameVolume(fresh, spec, old, spec)
 	}

@@ -30,6 +30,9 @@ func TestCopiesOfALostCluster(t *testing.T) {
 	clienttest.Put(t, clienttest.OpenVolume(t, lost, "disk"), 8192, 4096, 7)
 	clienttest.DialRedis(t, lost).Want("+OK", "SET greeting hello")
 	copyToVault(t, lost, "photos", "disk", "db0")
+	db0, err := lost.Env().Catalog.MediumByName(t.Context(), "db0")
+	clienttest.NoError(t, err)
+	source := fmt.Sprintf("%s/%s", lost.Env().Catalog.State().Cluster.ID, db0.ID)
 	clienttest.Stop(t, lost)
 
 	s := newServer(t)
@@ -49,9 +52,14 @@ func TestCopiesOfALostCluster(t *testing.T) {
 	})
 	t.Run("database", func(t *testing.T) {
 		redis := clienttest.DialRedis(t, s)
-		redis.Want("+OK", "SELECT db0@last@vault")
+		redis.Want("+OK", "SET greeting unrelated")
+		_, err := clienttest.API(t, s).Insight.ListKeys(t.Context(), &atollv1.ListKeysRequest{Name: "db0@last@vault"})
+		if !strings.Contains(fmt.Sprint(err), source[:8]+"/") {
+			t.Errorf("the name of an unrelated medium: %v", err)
+		}
+		redis.Want("+OK", "SELECT "+source+"@last@vault")
 		redis.Want("hello", "GET greeting")
-		keys, err := clienttest.API(t, s).Insight.ListKeys(t.Context(), &atollv1.ListKeysRequest{Name: "db0@1@vault"})
+		keys, err := clienttest.API(t, s).Insight.ListKeys(t.Context(), &atollv1.ListKeysRequest{Name: source + "@1@vault"})
 		if len(keys.GetKeys()) != 1 {
 			t.Errorf("the keys are %v, %v", keys, err)
 		}
@@ -63,11 +71,12 @@ func TestCopiesOfALostCluster(t *testing.T) {
 		if status, page := clienttest.Send(t, s, "carol", "GET", "/fs/photos@1@vault:/0/", "", "Accept", "text/html"); status != http.StatusOK {
 			t.Errorf("the directory's page: %d %s", status, page)
 		}
-		ok(s.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs", Owner: "alice"}))
-		clienttest.Send(t, s, "carol", "COPY", "/fs/photos@1@vault:/0/1", "", "Destination", "/fs/photos:/back")
-		wantFile(t, s, "/fs/photos:/back", contents(1, size))
+		ok(s.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "saved", Kind: "fs"}))
+		clienttest.Send(t, s, "carol", "COPY", "/fs/photos@1@vault:/0/1", "", "Destination", "/fs/saved:/back")
+		wantFile(t, s, "/fs/saved:/back", contents(1, size))
 	})
 	t.Run("refusals", func(t *testing.T) {
+		ok(s.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs", Owner: "alice"}))
 		for _, c := range []struct {
 			user, name string
 			action     auth.Action
@@ -78,7 +87,7 @@ func TestCopiesOfALostCluster(t *testing.T) {
 			{"carol", "photos@1@vault", auth.Write, atoll.ErrReadOnly},
 			{"carol", "photos@2@vault", auth.Read, atoll.ErrNotExist},
 			{"carol", "photos@1@none", auth.Read, atoll.ErrNotExist},
-			{"carol", "db0@1@vault", auth.Read, atoll.ErrInvalid},
+			{"carol", source + "@1@vault", auth.Read, atoll.ErrInvalid},
 		} {
 			_, _, err := s.Env().Router.Open(t.Context(), route.Request{Credential: auth.LoggedIn(c.user), Action: c.action, Kind: catalog.KindFS, Name: c.name})
 			clienttest.WantError(t, err, c.want)

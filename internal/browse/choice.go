@@ -35,7 +35,7 @@ func lastCopied(st *catalog.State, remote string) (last time.Time) {
 	return last
 }
 
-// choose finds the copy that a restore would take. It accepts a damaged one, whose other pages can be read.
+// choose finds the copy that a name stands for.
 func (b *Browser) choose(ctx context.Context, remote catalog.Remote, name atoll.CopyName) (choice, error) {
 	cat := b.opts.Catalog
 	copied := lastCopied(cat.State(), remote.Name)
@@ -57,8 +57,8 @@ func (b *Browser) choose(ctx context.Context, remote catalog.Remote, name atoll.
 	if name.Version != "last" {
 		spec += "@" + name.Version
 	}
-	c, _, err := chooser.One(spec)
-	if err == nil || c.Damaged && c.Unreadable == nil {
+	c, err := chooser.ToRead(spec)
+	if err == nil {
 		err = ingest.CheckLayout(cat, c.Meta.Layout)
 	}
 	if err != nil {

@@ -80,6 +80,24 @@ func (ch Chooser) One(spec string) (_ Copy, notes []string, err error) {
 	return c, notes, ch.withListHint(c.Restorable())
 }
 
+// ToRead is One for a reader who sees no notes. It accepts a damaged copy, whose other pages can be read.
+// The name of a medium here stands only for its own copies and those that it was restored from.
+func (ch Chooser) ToRead(spec string) (Copy, error) {
+	ch.AllowHoles = true
+	c, _, err := ch.One(spec)
+	name, _, _ := strings.Cut(spec, "@")
+	if origin, inUse := ch.Origins[name]; err != nil || !inUse || origin == c.Medium {
+		return c, err
+	}
+	media, byName, err := ch.lookup(name)
+	for _, h := range media {
+		if own := ch.isLocal(h) && h.holds(name); byName && h.source == c.Medium && !own {
+			return Copy{}, withSourceHint(fmt.Errorf("%s is a copy of %s, not of the present %q: %w", c.Label(), h.describe(), name, atoll.ErrInvalid))
+		}
+	}
+	return c, err
+}
+
 // checkLabels refuses to take a medium by name if a damaged label may hide that another has that name.
 func (ch Chooser) checkLabels(chosen history, name string) error {
 	for _, h := range ch.media {

@@ -45,7 +45,8 @@ func TestExpired(t *testing.T) {
 		{"an outage deletes nothing", "daily=3", []Copy{at(1, 0, "s"), at(2, 24, "s"), at(3, 9000, "s")}, ""},
 		{"copies by command stay, and count for nothing", "daily=1", []Copy{at(1, 0, ""), at(2, 24, "s"), at(3, 48, "")}, ""},
 		{"a damaged copy replaces none", "daily=1", []Copy{at(1, 0, "s"), at(2, 24, "sd")}, ""},
-		{"a damaged copy goes after a newer one", "daily=9", []Copy{at(1, 0, "sd"), at(2, 24, "s")}, "a@1"},
+		{"damaged copies keep their periods", "daily=2", []Copy{at(1, 0, "sd"), at(2, 24, "sd"), at(3, 48, "sd"), at(4, 49, "s")}, "a@1 a@3"},
+		{"and take none from intact ones", "daily=2", []Copy{at(1, 0, "s"), at(2, 24, "sd"), at(3, 48, "s")}, ""},
 		{"the clock went back", "daily=1", []Copy{at(1, 9000, "s"), at(2, 0, "s")}, "a@1"},
 		{"a misdated copy replaces none", "daily=3", []Copy{at(1, 0, "s"), at(2, 24, "s"), at(3, 48, "s"), at(4, 1, "s")}, ""},
 		{"two clocks alternate", "daily=3", []Copy{at(1, 0, "s"), at(2, 24, "s"), at(3, 900, "s"), at(4, 25, "s"), at(5, 901, "s")}, ""},
@@ -209,5 +210,27 @@ func TestDamagedLabel(t *testing.T) {
 	wantChoice(t, ch, "cluster/x", "x-x00000010")
 	if p, err := ch.All(); err != nil || labels(p.Copies) != "a@1" || len(p.Missing) != 1 {
 		t.Errorf("%q, missing %v, %v", labels(p.Copies), p.Missing, err)
+	}
+}
+
+func TestToRead(t *testing.T) {
+	for _, c := range []struct {
+		cluster, spec string
+		origins       map[string]string
+		refused       string // refused is the source that the error names.
+	}{
+		{"cluster", "disk", map[string]string{"disk": ""}, ""},
+		{"cluster", "disk@2", map[string]string{"disk": ""}, "cluster/x"},
+		{"cluster", "before", map[string]string{"before": ""}, "cluster/z"},
+		{"other", "disk", map[string]string{"disk": ""}, "cluster/y"},
+		{"other", "cluster/y", map[string]string{"disk": ""}, ""},
+		{"other", "disk", map[string]string{"disk": "cluster/y"}, ""},
+		{"other", "later", nil, ""},
+	} {
+		ch := testChooser()
+		ch.cluster, ch.Origins = c.cluster, c.origins
+		if _, err := ch.ToRead(c.spec); (err == nil) != (c.refused == "") || !strings.Contains(fmt.Sprint(err), c.refused) {
+			t.Errorf("%+v: %v", c, err)
+		}
 	}
 }

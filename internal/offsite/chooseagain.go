@@ -1,6 +1,7 @@
 package offsite
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -104,4 +105,37 @@ func (ch Chooser) laterSnapshots() map[string]string {
 
 func otherInstant(c Copy, earlier string) error {
 	return fmt.Errorf("%s: the earlier restore of %q is of another instant; remove that medium, or name a version: %w", c.Label(), earlier, atoll.ErrInvalid)
+}
+
+// instant identifies the group or the snapshot that a copy belongs to, if any.
+func (c Copy) instant() string { return cmp.Or(c.Meta.Member.ID, c.Meta.Group) }
+
+// checkPartners refuses a chosen copy if another of its medium was taken with a medium that has been
+// restored here. If the store has no such copy, a restored medium of the same series gets a note.
+// In a medium's own cluster, this applies only after its restore has failed.
+func (ch Chooser) checkPartners(p *Plan, chosen []Copy, seriesOf map[string]series) error {
+	if ch.NewName != "" || !ch.At.IsZero() {
+		return nil
+	}
+	byInstant, bySeries, media := map[string]string{}, map[series]string{}, map[string]history{}
+	for _, h := range ch.media {
+		if c, here := ch.restoredCopy(h); here {
+			byInstant[c.instant()], bySeries[seriesOf[h.source]] = h.Name, h.Name
+		} else if !ch.isLocal(h) || ch.Earlier[h.Name].CopyID != "" {
+			media[h.source] = h
+		}
+	}
+	delete(byInstant, "")
+	for _, c := range chosen {
+		h, applies := media[c.Medium]
+		fitting := filter(h.copies, func(other Copy) bool { return byInstant[other.instant()] != "" })
+		if other := filter(fitting, func(other Copy) bool { return other.Version != c.Version }); len(other) > 0 {
+			return fmt.Errorf("%q was restored from the instant of %s; name that version, or %s: %w",
+				byInstant[other[0].instant()], other[0].Label(), c.Label(), atoll.ErrInvalid)
+		}
+		if partner := bySeries[seriesOf[c.Medium]]; applies && len(fitting) == 0 && partner != "" && seriesOf[c.Medium].name != "" {
+			p.Notes = append(p.Notes, fmt.Sprintf("%s and the earlier restore of %q are of different instants", c.Label(), partner))
+		}
+	}
+	return nil
 }

@@ -86,7 +86,7 @@ func (ch Chooser) Together(p *Plan, specs []string) error {
 		}
 	}
 	p.Notes = slices.Concat(p.Notes, ch.tornGroups(chosen), ungrouped(chosen))
-	return nil
+	return ch.checkPartners(p, chosen, all.seriesOf)
 }
 
 // ungrouped has a note if several scheduled copies are chosen and one was taken alone, as release
@@ -100,12 +100,13 @@ func ungrouped(chosen []Copy) []string {
 	return []string{fmt.Sprintf("the copies are not of one instant: %d of them, such as %s, had a snapshot of their own", len(alone), alone[0].Label())}
 }
 
-// chooseGroups decides from which group All takes each live medium that belongs to a series.
+// chooseGroups decides from which group All takes each medium that belongs to a series.
 func (ch Chooser) chooseGroups(p *Plan) {
 	grouped := ch.grouping(2) // As in bestGroup, only one scheduled group is passed over.
 	all, members := grouped.groups, map[series][]history{}
 	for _, h := range ch.until(ch.media) {
-		if s := grouped.seriesOf[h.source]; s.name != "" && !ch.locationThen(h).Deleted {
+		if s := grouped.seriesOf[h.source]; s.name != "" {
+			h.Deleted = ch.locationThen(h).Deleted
 			members[s] = append(members[s], h)
 		}
 	}
@@ -118,15 +119,16 @@ func (ch Chooser) chooseGroups(p *Plan) {
 			if n == 0 {
 				n = len(groups)
 			}
-			ch.chooseGroup(p, groups[:n], all[s], members[s])
+			ch.chooseAmong(p, groups[:n], all[s], members[s])
 			groups = groups[n:]
 		}
 	}
 }
 
-// chooseGroup picks one of groups, given the newest first, for those of media that occur in them
-// and have none yet. An earlier restore may have begun any of all.
-func (ch Chooser) chooseGroup(p *Plan, groups, all []*group, media []history) {
+// chooseAmong picks from groups, given the newest first, for those of media that occur in them and
+// have none yet. Deleted media go with the live ones, unless they had left the series by then.
+// An earlier restore may have begun any of all.
+func (ch Chooser) chooseAmong(p *Plan, groups, all []*group, media []history) {
 	known := map[string]bool{}
 	for _, g := range groups {
 		for source := range g.copies {
@@ -134,27 +136,62 @@ func (ch Chooser) chooseGroup(p *Plan, groups, all []*group, media []history) {
 		}
 	}
 	media = filter(media, func(h history) bool { return known[h.source] && p.groups[h.source] == groupChoice{} })
-	var sources []string
+	// Only the latest groups show that a medium never arrived, since retention thins the older ones.
+	for latest := groups[0] == all[0]; len(media) > 0; latest = false {
+		var deciding []history
+		groups, deciding, media = decidingMedia(groups, media)
+		best := bestGroup(groups, sourcesOf(deciding))
+		if best == nil {
+			if len(deciding) > 1 {
+				p.Missing = append(p.Missing, fmt.Errorf("group of %q (its media come from different instants): %w", groups[0].Series, atoll.ErrNotExist))
+			}
+			continue
+		}
+		lacking := latest && p.reportUnknown(best, groups, len(known), media)
+		joins := func(h history) bool { return lacking || best.has(h) || best.Size > 0 && h.outlived(best) }
+		members := append(deciding, filter(media, joins)...)
+		choice := ch.continueGroup(best, all, members)
+		for _, h := range members {
+			p.groups[h.source] = choice
+		}
+		media = slices.DeleteFunc(media, joins)
+	}
+}
+
+func (g *group) has(h history) bool { return g.copies[h.source].ID != "" }
+
+// outlived reports whether a medium may have been deleted only after a group was taken.
+func (h history) outlived(g *group) bool { return h.Time.IsZero() || h.Time.After(g.Time) }
+
+func sourcesOf(media []history) (sources []string) {
 	for _, h := range media {
 		sources = append(sources, h.source)
 	}
-	best := bestGroup(groups, sources)
-	if best == nil && len(sources) > 1 {
-		p.Missing = append(p.Missing, fmt.Errorf("group of %q (its media come from different instants): %w", groups[0].Series, atoll.ErrNotExist))
+	return sources
+}
+
+// decidingMedia splits off the media that the next group is chosen for, and returns the groups to
+// choose from. Those media are the live ones, or else those that existed at the last group with any of them.
+func decidingMedia(groups []*group, media []history) (_ []*group, deciding, rest []history) {
+	decides := func(h history) bool { return !h.Deleted }
+	if !slices.ContainsFunc(media, decides) {
+		groups = groups[slices.IndexFunc(groups, func(g *group) bool { return slices.ContainsFunc(media, g.has) }):]
+		decides = func(h history) bool { return groups[0].has(h) || h.outlived(groups[0]) }
 	}
-	if len(sources) == 0 || best == nil {
-		return
-	}
-	choice := ch.continueGroup(best, all, media)
-	for _, source := range sources {
-		p.groups[source] = choice
-	}
+	return groups, filter(media, decides), filter(media, func(h history) bool { return !decides(h) })
+}
+
+// reportUnknown records and reports whether best has more members than are known from groups. A deleted
+// medium counts only if it has a copy there, since another may have taken its place.
+func (p *Plan) reportUnknown(best *group, groups []*group, known int, deleted []history) bool {
 	if i := slices.IndexFunc(groups, func(g *group) bool { return g.Size > 0 }); best.Size == 0 && i >= 0 {
 		best = groups[i] // Only a scheduled group says how many media there are.
 	}
-	if n := best.Size - len(known); n > 0 {
+	n := best.Size - known + len(filter(deleted, func(h history) bool { return !best.has(h) }))
+	if n > 0 {
 		p.Missing = append(p.Missing, fmt.Errorf("copy of %d of the %d media in %s: %w", n, best.Size, best.describe(), atoll.ErrNotExist))
 	}
+	return n > 0
 }
 
 // bestGroup returns the newest group that is complete or has all sources. It passes over one scheduled

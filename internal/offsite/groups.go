@@ -83,22 +83,25 @@ func newestFirst(groups []*group) (sorted []*group) {
 }
 
 // keptGroups returns the IDs of the groups of a series, given the newest first, that retention keeps
-// whole. Only complete groups count for its periods, so an incomplete one replaces none.
+// whole. The periods are counted with and without damaged groups, so that those replace none. A group
+// that has not arrived in full does not count.
 func keptGroups(rules []settings.Rule, groups []*group) map[string]bool {
 	kept := map[string]bool{}
 	groups = filter(groups, func(g *group) bool { return g.Size > 0 })
 	if len(groups) > 1 && !groups[0].complete() { // A restore may prefer the group before, even if that is incomplete too.
 		kept[groups[1].ID] = true
 	}
-	var complete []Copy
-	for _, g := range slices.Backward(filter(groups, (*group).complete)) {
-		var c Copy
-		c.ID, c.Time = g.ID, g.Time
-		complete = append(complete, c)
-	}
-	for _, r := range rules {
-		for _, c := range keptBy(r, complete) {
-			kept[c.ID] = true
+	for _, counts := range []func(*group) bool{(*group).complete, (*group).arrived} {
+		var counted []Copy
+		for _, g := range slices.Backward(filter(groups, counts)) {
+			var c Copy
+			c.ID, c.Time = g.ID, g.Time
+			counted = append(counted, c)
+		}
+		for _, r := range rules {
+			for _, c := range keptBy(r, counted) {
+				kept[c.ID] = true
+			}
 		}
 	}
 	return kept

@@ -133,6 +133,7 @@ func TestRetentionKeepsGroups(t *testing.T) {
 		{"no group is complete", "1:ab- 2:a-- 3:a--", policy{"r", "daily=1"}, ""},
 		{"a medium has left", "1:ac- 2:a-- 3:a--", policy{"r", "daily=1"}, "a@1"},
 		{"a day ended badly", "21:ab 22:ab 23:a- 25:ab", policy{"r", "daily=2"}, "a@1 b@1"},
+		{"that, and damaged", "21:aB 22:aB 23:a- 25:ab", policy{"r", "daily=2"}, "a@1 b@1"},
 		{"copies of another rule", "1:ab 2:ab", policy{"new", "daily=1"}, ""},
 	} {
 		old, err := storeOf(c.groups).expiredUnder(map[string]policy{"cluster/a": c.policy, "cluster/b": c.policy})

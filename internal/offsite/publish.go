@@ -125,8 +125,14 @@ func (p *publisher) updateLeases(ctx context.Context, st *catalog.State) error {
 		if err := p.open(ctx); err != nil {
 			return err
 		}
-		if err := update(p.store.Remote, ctx, j.CopyID, uint64(j.Medium)); err != nil {
+		copies, err := p.store.copiesToLease(ctx, j)
+		if err != nil {
 			return err
+		}
+		for _, copyID := range copies {
+			if err := update(p.store.Remote, ctx, copyID, uint64(j.Medium)); err != nil {
+				return err
+			}
 		}
 		p.leases[id] = next
 	}

@@ -36,10 +36,14 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 	if err := c.Restorable(); err != nil {
 		return err
 	}
-	if settings.Incomplete.Of(rec) != "" { // Otherwise an earlier attempt has filled the medium.
-		if err := r.fill(ctx, store, j, rec, c); err != nil {
-			return err
-		}
+	leftOut := 0
+	if j.Versions {
+		leftOut, err = r.fillVersions(ctx, store, j, rec, c)
+	} else if settings.Incomplete.Of(rec) != "" { // Otherwise an earlier attempt has filled the medium.
+		err = r.fill(ctx, store, j, rec, c)
+	}
+	if err != nil {
+		return err
 	}
 	if c.Meta.Quota > 0 {
 		_, err = r.opts.Control.SetQuota(ctx, &atollv1.SetQuotaRequest{Name: rec.Name, Bytes: c.Meta.Quota})
@@ -47,13 +51,13 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 	if c.Meta.Schedule != "" && err == nil {
 		_, err = r.opts.Control.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: rec.Name, Schedule: c.Meta.Schedule})
 	}
+	if leftOut > 0 && err == nil {
+		return fmt.Errorf("%q is restored, but without %d of its earlier versions: %w", rec.Name, leftOut, atoll.ErrCorrupt)
+	}
 	return err
 }
 
 func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Medium, c Copy) error {
-	if j.Versions {
-		return r.fillVersions(ctx, store, j, rec, c)
-	}
 	// The medium was made for this job, so whatever it holds is of this copy.
 	pages, err := ingest.WritePages(ctx, r.opts.Media, rec, c.Meta.Layout, ingest.WriteOptions{Resume: true})
 	if errors.Is(err, mediaset.ErrMoved) {

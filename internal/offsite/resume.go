@@ -42,6 +42,38 @@ func unfinishedRestores(ctx context.Context, cat *catalog.Catalog, st *catalog.S
 	return copies, err
 }
 
+// neededBy returns the IDs of a restore's copy, and of the earlier ones that it reads and retention could delete.
+func (l Listing) neededBy(j catalog.RemoteJob) []string {
+	ids := []string{j.CopyID}
+	if !j.Versions {
+		return ids
+	}
+	for _, h := range l.media {
+		if last, found := h.copyByID(j.CopyID); found {
+			for _, c := range filter(earlierCopies(h.copies, last), func(c Copy) bool { return c.Meta.Scheduled }) {
+				ids = append(ids, c.ID)
+			}
+		}
+	}
+	return ids
+}
+
+// copiesToLease is neededBy without a listing at hand. If the job's copy is lost, the leases on the
+// earlier ones are left to expire.
+func (s *Store) copiesToLease(ctx context.Context, j catalog.RemoteJob) ([]string, error) {
+	var list Listing
+	if j.Versions {
+		last, err := s.Stat(ctx, j.CopyID)
+		if err == nil {
+			list, err = s.Listing(ctx, last.Medium)
+		}
+		if err != nil && !lostCopy(err) {
+			return nil, err
+		}
+	}
+	return list.neededBy(j), nil
+}
+
 // ResumeRestore restarts the failed job that restored want's copy into want's medium, with want's
 // remote and rate. It returns ErrNotExist if there is none.
 func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.RemoteJob) (catalog.RemoteJob, error) {

@@ -86,10 +86,13 @@ func (p *retentionPass) expiredBySource(ctx context.Context, list Listing) (map[
 	for _, h := range unknown {
 		old = unaffectedBy(h, old)
 	}
-	restores, err := unfinishedRestores(ctx, p.cat, p.cat.State())
+	st := p.cat.State()
+	restores, err := unfinishedRestores(ctx, p.cat, st)
 	needed, bySource := map[string]bool{p.job.CopyID: true}, map[string][]Copy{}
-	for _, id := range restores {
-		needed[id] = true
+	for job := range restores {
+		for _, id := range list.neededBy(st.RemoteJobs[job]) {
+			needed[id] = true
+		}
 	}
 	for _, c := range filter(old, func(c Copy) bool { return !needed[c.ID] }) {
 		bySource[c.Medium] = append(bySource[c.Medium], c)
@@ -172,15 +175,17 @@ func beingRead(st *catalog.State, id string) bool {
 }
 
 // expired returns the scheduled copies of one medium, given the oldest first, that no rule keeps.
-// A damaged copy goes only once a newer one is intact.
+// Damaged copies are kept for their periods too, since most of their data can still be read, but
+// they displace no intact one, and go only once a newer one is intact.
 func expired(rules []settings.Rule, copies []Copy) []Copy {
-	intact := filter(copies, func(c Copy) bool { return c.Meta.Scheduled && !c.Damaged })
+	scheduled := filter(copies, func(c Copy) bool { return c.Meta.Scheduled })
+	intact := filter(scheduled, func(c Copy) bool { return !c.Damaged })
 	if len(rules) == 0 || len(intact) == 0 {
 		return nil
 	}
 	kept := map[string]bool{}
 	for _, r := range rules {
-		for _, c := range keptBy(r, intact) {
+		for _, c := range slices.Concat(keptBy(r, intact), keptBy(r, scheduled)) {
 			kept[c.ID] = true
 		}
 	}

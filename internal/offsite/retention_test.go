@@ -55,7 +55,7 @@ func newVault(t *testing.T, names ...string) *vault {
 	v := &vault{Runner: &Runner{cat: cat, opts: Options{Log: log}}, t: t, media: map[string]catalog.Medium{}}
 	v.ok(nil, err)
 	t.Cleanup(func() { cat.Close() })
-	v.ok(cat.Init(ctx, catalog.Cluster{}))
+	v.ok(cat.Init(ctx, catalog.Cluster{Level: catalog.LevelRules}))
 	v.remote = catalog.Remote{Name: "vault", Kind: catalog.RemoteDirectory, Address: filepath.Join(t.TempDir(), "store")}
 	v.ok(cat.AddRemote(ctx, v.remote))
 	v.store, err = Create(ctx, v.remote)
@@ -192,24 +192,33 @@ func TestChangedRetentionStartsOneJob(t *testing.T) {
 }
 
 func TestRetentionSparesFailedRestore(t *testing.T) {
+	t.Run("one copy", func(t *testing.T) { spareFailedRestore(t, false, "a@2 a@4") })
+	t.Run("versions", func(t *testing.T) { spareFailedRestore(t, true, "a@1 a@2 a@4") })
+}
+
+func spareFailedRestore(t *testing.T, versions bool, want string) {
 	v, ctx := newVault(t, "a"), t.Context()
-	id := v.add(1, "a")
-	v.add(2, "a")
+	first, id := v.add(1, "a"), v.add(2, "a")
+	v.add(3, "a")
+	v.add(4, "a")
 	target := catalog.Medium{Name: "target", Kind: catalog.KindVolume, Size: 1 << 20}
 	settings.Incomplete.Set(&target, "vault")
 	target, err := v.cat.CreateMedium(ctx, target)
 	v.ok(nil, err)
 	v.ok(v.cat.AddRemoteJob(ctx, catalog.RemoteJob{
-		Kind: catalog.JobRestore, Remote: "vault", Medium: target.ID, CopyID: id, Ended: monday, Error: "failed", Position: "1",
+		Kind: catalog.JobRestore, Remote: "vault", Medium: target.ID, CopyID: id, Ended: monday, Error: "failed", Position: "1", Versions: versions,
 	}))
 	v.ok(nil, v.forgetJobs(ctx, v.cat.State(), monday.AddDate(1, 0, 0)))
-	v.ok(nil, v.retain("a", true, "a@1 a@2"))
+	v.ok(nil, v.retain("a", true, want))
 	p := &publisher{cat: v.cat, remote: v.remote, store: v.store, leases: map[string]time.Time{}}
 	v.ok(nil, p.updateLeases(ctx, v.cat.State()))
 	if leased, err := v.store.Leased(ctx, id); !leased {
 		t.Errorf("the copy has no lease: %v", err)
 	}
+	if leased, err := v.store.Leased(ctx, first); leased != versions {
+		t.Errorf("the earlier copy has a lease: %v, %v", leased, err)
+	}
 	v.ok(v.cat.TrashMedium(ctx, target, catalog.Trash{}))
 	v.ok(nil, p.updateLeases(ctx, v.cat.State()))
-	v.ok(nil, v.retain("a", true, "a@2"))
+	v.ok(nil, v.retain("a", true, "a@4"))
 }

@@ -31,16 +31,20 @@ type versionRestore struct {
 	base  medium.Version  // base is the last version that was restored, if any.
 	names map[string]bool // names has the version names that are taken.
 	sum   remote.Progress // sum adds up the copies that this attempt has read.
+
+	filled  bool // An earlier attempt has completed the medium, and this one only reports what it lacks.
+	leftOut int  // leftOut counts the versions that could not be restored.
 }
 
-// fillVersions is fill for a job that wants a version for each copy up to last.
-func (r *Runner) fillVersions(ctx context.Context, store *Store, j *job, rec catalog.Medium, last Copy) error {
-	v := &versionRestore{Runner: r, store: store, job: j, rec: rec, names: map[string]bool{}}
+// fillVersions is fill for a job that wants a version for each copy up to last. It returns how many
+// versions it has left out.
+func (r *Runner) fillVersions(ctx context.Context, store *Store, j *job, rec catalog.Medium, last Copy) (int, error) {
+	v := &versionRestore{Runner: r, store: store, job: j, rec: rec, names: map[string]bool{}, filled: settings.Incomplete.Of(rec) == ""}
 	err := v.run(ctx, last)
 	if errors.Is(err, mediaset.ErrMoved) {
-		return fmt.Errorf("%v: %w", err, atoll.ErrBusy) // The medium's primary makes the next attempt.
+		return 0, fmt.Errorf("%v: %w", err, atoll.ErrBusy) // The medium's primary makes the next attempt.
 	}
-	return err
+	return v.leftOut, err
 }
 
 func (v *versionRestore) run(ctx context.Context, last Copy) error {
@@ -58,15 +62,14 @@ func (v *versionRestore) run(ctx context.Context, last Copy) error {
 			pending = i + 1
 		}
 	}
-	release := v.lease(ctx, earlier)
-	defer release()
+	v.lease(ctx, list)
 	for i, c := range earlier {
 		err := c.Restorable()
 		switch {
 		case restored[c.ID]:
 			continue
 		case err != nil:
-		case i < pending:
+		case i < pending || v.filled:
 			err = errors.New("an earlier attempt could not read it")
 		default:
 			if err = v.restoreVersion(ctx, c); err != nil && !lostCopy(err) {
@@ -74,8 +77,12 @@ func (v *versionRestore) run(ctx context.Context, last Copy) error {
 			}
 		}
 		if err != nil {
+			v.leftOut++
 			v.job.note("left out the earlier version %s: %v", c.Label(), err)
 		}
+	}
+	if v.filled {
+		return nil
 	}
 	return v.restoreVersion(ctx, last)
 }
@@ -120,7 +127,7 @@ func (v *versionRestore) findRestored(ctx context.Context) (map[string]bool, err
 	}
 	restored := map[string]bool{}
 	for _, version := range naming.Visible(o.State()) {
-		if id := version.Props[propCopy]; id != v.job.CopyID {
+		if id := version.Props[propCopy]; id != v.job.CopyID || v.filled {
 			restored[id], v.names[version.Name], v.base = true, true, version
 		} else if err := o.DeleteProtected(ctx, version.Number); err != nil { // An attempt died in its commit.
 			return nil, err
@@ -132,26 +139,18 @@ func (v *versionRestore) findRestored(ctx context.Context) (map[string]bool, err
 // checkIncomplete ends the attempt if another one's commit has arrived. The next one finishes the job.
 func (v *versionRestore) checkIncomplete(ctx context.Context) error {
 	now, err := v.liveMedium(ctx, v.job)
-	if err == nil && settings.Incomplete.Of(now) == "" {
+	if err == nil && !v.filled && settings.Incomplete.Of(now) == "" {
 		return fmt.Errorf("an earlier attempt has completed %q meanwhile: %w", now.Name, atoll.ErrConflict)
 	}
 	return err
 }
 
-// lease keeps retention from copies until release is called, if the store can be written.
-func (v *versionRestore) lease(ctx context.Context, copies []Copy) (release func()) {
-	var leased []string
-	for _, c := range filter(copies, func(c Copy) bool { return c.Meta.Scheduled }) {
-		if v.store.Lease(ctx, c.ID, uint64(v.rec.ID)) != nil {
-			break // The user was warned when the job began.
-		}
-		leased = append(leased, c.ID)
-	}
-	return func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
-		defer cancel()
-		for _, id := range leased {
-			_ = v.store.Release(ctx, id, uint64(v.rec.ID)) // A leftover lease expires.
+// lease keeps retention from the job's copies, if the store can be written. The leader renews and
+// releases the leases.
+func (v *versionRestore) lease(ctx context.Context, list Listing) {
+	for _, id := range list.neededBy(v.job.RemoteJob) {
+		if v.store.Lease(ctx, id, uint64(v.rec.ID)) != nil {
+			return // The user was warned when the job began.
 		}
 	}
 }

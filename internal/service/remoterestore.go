@@ -101,6 +101,12 @@ func (b *Backend) newChooser(ctx context.Context, store *offsite.Store, q *atoll
 	if ch.Earlier, err = b.unfinishedRestores(ctx, jobs); err != nil {
 		return ch, err
 	}
+	add := func(rec catalog.Medium) {
+		if !abandonedRestore(rec, jobs) {
+			ch.Origins[rec.Name] = rec.RestoredFrom
+			ch.Earlier[rec.Name] = offsite.EarlierRestore{CopyID: rec.RestoredCopy, Job: ch.Earlier[rec.Name].Job}
+		}
+	}
 	for _, name := range ch.Names() {
 		if !q.All && !asked[name] {
 			continue
@@ -109,12 +115,19 @@ func (b *Backend) newChooser(ctx context.Context, store *offsite.Store, q *atoll
 		if unlessMissing(err) != nil {
 			return ch, err
 		}
-		if err == nil && !abandonedRestore(rec, jobs) {
-			ch.Origins[name] = rec.RestoredFrom
-			ch.Earlier[name] = offsite.EarlierRestore{CopyID: rec.RestoredCopy, Job: ch.Earlier[name].Job}
+		if err == nil {
+			add(rec)
 		}
 	}
-	return ch, nil
+	if q.All || q.NewName != "" {
+		return ch, nil
+	}
+	err = b.cat.EachMedium(ctx, "", func(rec catalog.Medium) { // Any restored medium may share a group with a named one.
+		if rec.RestoredFrom != "" {
+			add(rec)
+		}
+	})
+	return ch, err
 }
 
 // unfinishedRestores returns the restores among jobs that run or have failed, by their media's present names.

@@ -90,7 +90,9 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 		return err
 	}
 	for _, u := range c.Users {
-		_, err := r.b.cat.User(ctx, u.Name)
+		have, err := r.b.cat.User(ctx, u.Name)
+		// Root has no record until it is changed, and an unencrypted store may have kept nothing of it.
+		changesRoot := u.Name == catalog.Root && have.Rev == 0 && (u.Hash != "" || u.Strict || u.Quota != 0)
 		switch missing := errors.Is(err, atoll.ErrNotExist); {
 		case ctx.Err() != nil:
 			return ctx.Err()
@@ -98,9 +100,11 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 			if r.users[u.Name] = true; missing {
 				r.note("passed over: user %.80q: the users were restored before", u.Name)
 			}
-		case inUse && !named && (u.Admin && missing || u.Name == catalog.Root):
+		case inUse && !named && (u.Admin && missing || changesRoot):
 			complete = false
-			r.note("passed over: administrator %.80q: this cluster has media of its own; repeat with --from %.8s", u.Name, c.ID)
+			r.leaveOut(fmt.Errorf("administrator %.80q: this cluster has media of its own; repeat with --from %.8s: %w", u.Name, c.ID, atoll.ErrInvalid))
+		case inUse && !named && u.Name == catalog.Root:
+			r.users[u.Name] = true
 		default:
 			if err := r.restoreUser(ctx, u); err != nil {
 				complete = false
