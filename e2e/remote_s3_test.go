@@ -82,7 +82,8 @@ func TestRemoteLockedBucket(t *testing.T) {
 	remoteFailedRestore(s, proxy)
 }
 
-// remoteFailedRestore fails restores at their second pack. The same copy resumes, and another does not.
+// remoteFailedRestore fails restores at their second pack. A bare name resumes that copy although
+// a newer one has arrived, and naming the newer one starts over.
 func remoteFailedRestore(s *server, proxy *s3test.Proxy) {
 	fail := func(name string) {
 		firstWritten, release := context.WithCancel(s.t.Context())
@@ -102,12 +103,13 @@ func remoteFailedRestore(s *server, proxy *s3test.Proxy) {
 		s.mentions("incomplete", "info", name)
 	}
 	fail("resumed")
-	s.mentions("resumed after", "remote", "restore", "vault", "disk", "--as", "resumed")
 	fail("replaced")
 	s.writeVolume("disk", 0, markedData(3, 1<<20))
 	want := s.volumeSum("disk@2")
-	s.atoll("remote", "copy", "vault", "disk")
-	s.atoll("remote", "restore", "vault", "disk", "--as", "replaced")
+	s.atoll("backup", "disk", "--name", "newer")
+	s.atoll("remote", "copy", "vault", "disk@newer")
+	s.mentions("resumed after", "remote", "restore", "vault", "disk", "--as", "resumed")
+	s.atoll("remote", "restore", "vault", "disk@newer", "--as", "replaced")
 	for name, want := range map[string]string{"resumed": want, "replaced": s.volumeSum("disk")} {
 		if got := s.volumeSum(name); got != want {
 			s.t.Errorf("%s has %s, want %s", name, got, want)
