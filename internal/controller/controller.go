@@ -259,9 +259,11 @@ func (c *Controller) advance(ctx context.Context, m catalog.Medium) error {
 // deleteMedium finishes one deletion by the rules D1 and D2.
 func (c *Controller) deleteMedium(ctx context.Context, m catalog.Medium) error {
 	atoll.Assert(m.State == catalog.MediumDeleting, "delete medium %v in state %q", m.ID, m.State)
-	copies, err := c.nodes.List(ctx, m.ID)
-	if err != nil {
-		return fmt.Errorf("wait for every node to report its segments: %w", err)
+	copies, unlisted := c.nodes.List(ctx, m.ID)
+	if unlisted != nil {
+		if unlisted = fmt.Errorf("wait for every node to report its segments: %w", unlisted); len(copies) == 0 {
+			return unlisted
+		}
 	}
 	head, err := c.cat.AcquireDeleting(ctx, m.ID, c.session)
 	if err != nil {
@@ -271,16 +273,22 @@ func (c *Controller) deleteMedium(ctx context.Context, m catalog.Medium) error {
 	if err != nil {
 		return err
 	}
+	if unlisted != nil {
+		c.freeReplicas(ctx, copies, head.Epoch)
+		return unlisted
+	}
 	for _, seg := range segs {
 		if !c.session.Valid() {
 			return fmt.Errorf("delete segment %v: %w", seg, atoll.ErrFenced)
 		}
 		if err := c.deleteSegment(ctx, seg, head.Epoch); err != nil {
+			c.freeReplicas(ctx, copies, head.Epoch)
 			return fmt.Errorf("delete segment %v: %w", seg, err)
 		}
 		for _, cp := range copies { // also those of former members
 			if cp.Seg == seg && !slices.Contains(c.cat.State().Copysets[seg.Copyset].Nodes, cp.Node) {
 				if err := c.nodes.DeleteCopy(ctx, cp.Node, seg, head.Epoch); err != nil {
+					c.freeReplicas(ctx, copies, head.Epoch)
 					return fmt.Errorf("delete segment %v on node %v: %w", seg, cp.Node, err)
 				}
 			}
@@ -299,6 +307,22 @@ func (c *Controller) deleteMedium(ctx context.Context, m catalog.Medium) error {
 	}
 	c.log.InfoContext(ctx, "medium deleted", "medium", m.ID, "name", m.Name, "epoch", head.Epoch, "segments", len(segs))
 	return nil
+}
+
+// replicaTimeout bounds the deletion of one replica.
+const replicaTimeout = 2 * time.Second
+
+// freeReplicas deletes the replicas on the nodes that work, while another node holds up a medium's
+// deletion. It passes over a node after its first failure.
+func (c *Controller) freeReplicas(ctx context.Context, replicas []stream.Copy, epoch atoll.Epoch) {
+	failed := map[atoll.NodeID]bool{}
+	for _, r := range replicas {
+		if !failed[r.Node] && c.session.Valid() {
+			try, cancel := context.WithTimeout(ctx, replicaTimeout)
+			failed[r.Node] = c.nodes.DeleteCopy(try, r.Node, r.Seg, epoch) != nil
+			cancel()
+		}
+	}
 }
 
 // deleteSegment removes a segment from every node that is part of the cluster.

@@ -30,6 +30,8 @@ type fakeNodes struct {
 	down  map[atoll.NodeID]bool
 	log   []string
 	lists int
+
+	failing atoll.NodeID // This node lists its segments, but deletes none.
 }
 
 func (f *fakeNodes) List(_ context.Context, medium atoll.MediumID) (out []stream.Copy, err error) {
@@ -55,7 +57,7 @@ func (f *fakeNodes) Delete(_ context.Context, seg atoll.SegmentID, epoch atoll.E
 	defer f.mu.Unlock()
 	f.log = append(f.log, fmt.Sprintf("%d under %d", seg.Ordinal, epoch))
 	for id := range f.held {
-		if f.down[id] {
+		if f.down[id] || id == f.failing {
 			left, err = append(left, id), atoll.ErrUnreachable
 			continue
 		}
@@ -68,7 +70,7 @@ func (f *fakeNodes) DeleteCopy(_ context.Context, id atoll.NodeID, seg atoll.Seg
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.log = append(f.log, fmt.Sprintf("%d under %d on %d", seg.Ordinal, epoch, id))
-	if f.down[id] {
+	if f.down[id] || id == f.failing {
 		return atoll.ErrUnreachable
 	}
 	f.held[id] = slices.DeleteFunc(f.held[id], func(s atoll.SegmentID) bool { return s == seg })
@@ -192,7 +194,7 @@ func TestPlacesAndDeletes(t *testing.T) {
 }
 
 // TestDeleteWaits: a node that is down may hold copies; the record stays until
-// it has answered.
+// it has answered. The other nodes free their space meanwhile.
 func TestDeleteWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -201,13 +203,27 @@ func TestDeleteWaits(t *testing.T) {
 		m := r.deleting("v")
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if r.gone(m) || len(r.nodes.log) > 0 || r.nodes.lists < 10 {
+		if r.gone(m) || len(r.nodes.held[1]) != 1 || len(r.nodes.held[3]) != 1 || len(r.nodes.log) != 4 || r.nodes.lists < 10 {
 			t.Fatalf("gone %v, deleted %q, after %d lists", r.gone(m), r.nodes.log, r.nodes.lists)
 		}
 		r.nodes.set(2, false)
 		time.Sleep(5 * time.Second)
 		if !r.gone(m) {
 			t.Error("the medium stays")
+		}
+	})
+}
+
+func TestDeleteBesideFailingDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		defer r.close()
+		r.nodes.failing = 2
+		m := r.deleting("v")
+		time.Sleep(5 * time.Second)
+		synctest.Wait()
+		if r.gone(m) || len(r.nodes.held[1]) != 1 || len(r.nodes.held[3]) != 1 {
+			t.Errorf("gone %v, the nodes hold %v", r.gone(m), r.nodes.held)
 		}
 	})
 }

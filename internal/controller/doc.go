@@ -18,6 +18,7 @@
 //   - D2: A medium's record goes only after every node that is part of the
 //     cluster has said, after the deletes, that it holds nothing of it. A node
 //     that does not answer holds the deletion up until it is back or removed.
+//     The other nodes free their space meanwhile.
 //
 //   - D3: A medium that its user deleted is "detached" while clones or readers
 //     pin versions of it. Only live media get pins, so when the last one is gone
