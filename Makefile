@@ -78,7 +78,8 @@ docs:             ## write the generated pages of the manual again
 	$(GO) test -vet=off -run 'TestFormatsDoc|TestReferences' ./internal/lint ./cmd/atoll -rewrite
 
 # CHAOS_SEED=… draws the same faults again; CHAOS_FAULT="kill the owner" begins
-# every round with that one; CHAOS_DISK=/mnt/x puts the data there and not on
+# every round with that one, and "A+B" with both;
+# CHAOS_DISK=/mnt/x puts the data there and not on
 # tmpfs; CHAOS_LOGS=/tmp/x keeps the servers' logs there, of CHAOS_LOG_LEVEL;
 # CHAOS_PROGRAM=/path/to/atoll tests that binary instead of this tree;
 # CHAOS_ENCRYPTED=1 gives the servers a cluster key.

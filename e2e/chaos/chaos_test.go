@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -340,9 +341,9 @@ func TestLong(t *testing.T) {
 	for round := 1; time.Now().Before(end); round++ {
 		names := []string{d.n.Draw()}
 		if only := os.Getenv("CHAOS_FAULT"); only != "" {
-			names[0] = only
+			names = strings.Split(only, "+")
 		}
-		if second := d.n.Draw(); d.n.rng.IntN(3) == 0 && together(names[0], second) {
+		if second := d.n.Draw(); d.n.rng.IntN(3) == 0 && len(names) == 1 && together(names[0], second) {
 			names = append(names, second)
 		}
 		t.Logf("round %d, %v left", round, time.Until(end).Round(time.Second))

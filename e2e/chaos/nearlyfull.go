@@ -72,7 +72,8 @@ func (n *Nemesis) leaveBrim(ctx context.Context, f *filler) error {
 	}
 	took, _, err := n.Load.Recovered(ctx, time.Minute)
 	if err != nil {
-		return fmt.Errorf("after a volume was deleted: %w", err)
+		nodes, _ := f.at.Atoll(ctx, "node", "ls") // The list shows where the freed space went.
+		return fmt.Errorf("after a volume was deleted: %w\n%s", err, nodes)
 	}
 	n.c.log.Info("all clients write again after a volume was deleted", "took", took, "refusals", f.refusals)
 	var errs []error
