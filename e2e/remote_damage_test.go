@@ -191,7 +191,7 @@ func fullByRetention(s *server, store string, fill func()) {
 		}
 		s.atoll("remote", "schedule", "vault", "data", "--keep", awaitNewPeriod(s.t))
 		s.atoll("schedule", "data", longRule(i))
-		eventually(s.t, "a scheduled copy", func() bool {
+		eventually(s.t, fmt.Sprint("scheduled copy ", i+1), func() bool {
 			return s.copyState("vault", "data").Version == i+1 && !strings.Contains(s.atoll("task", "ls"), "data@")
 		})
 	}
@@ -200,7 +200,7 @@ func fullByRetention(s *server, store string, fill func()) {
 	eventually(s.t, "retention frees space", func() bool {
 		var stat unix.Statfs_t
 		must(s.t, unix.Statfs(store, &stat))
-		return int64(stat.Bavail)*stat.Bsize >= 1<<20
+		return int64(stat.Bavail)*stat.Bsize >= 900<<10 // Labels may take a little of the freed MiB.
 	})
 	if copies := s.copies("vault", "data"); len(copies) != 1 || copies[0].Version != 2 {
 		s.t.Errorf("copies after retention: %+v", copies)

@@ -82,21 +82,38 @@ func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
 	}
 	versions, failures := w.opts.Versions.SnapshotAvailable(ctx, media, "by schedule", map[string]string{PropMadeBy: b.madeBy()})
 	groups := b.groups(w.cat.State().Cluster, versions)
+	specs := make([]string, len(members))
 	for i, s := range members {
 		if failures[i] == nil {
 			failures[i] = w.wantCopies(ctx, s, versions[i].Number, groups)
 		}
 		if failures[i] == nil {
-			_, failures[i] = w.cat.NoteSchedule(ctx, s.Schedule, s.done, time.Time{})
+			specs[i], failures[i] = w.noteDone(ctx, s)
 		}
 	}
 	for i, s := range members {
-		if failures[i] == nil {
+		if failures[i] == nil && specs[i] == s.Spec { // A changed schedule may keep more.
 			failures[i] = w.thin(ctx, s.medium, s.rules)
 		}
 		errs = append(errs, scheduleError(s.Schedule, failures[i]))
 	}
 	return errors.Join(errs...)
+}
+
+// noteDone records that a schedule has its version, also if the schedule was set again meanwhile.
+// It returns the present rules as text, which is empty if the schedule was removed.
+func (w *Worker) noteDone(ctx context.Context, s dueSchedule) (string, error) {
+	_, err := w.cat.NoteSchedule(ctx, s.Schedule, s.done, time.Time{})
+	if !errors.Is(err, atoll.ErrConflict) {
+		return s.Spec, err
+	}
+	all, err := w.cat.Schedules(ctx)
+	i := slices.IndexFunc(all, func(other catalog.Schedule) bool { return other.Medium == s.Medium })
+	if i < 0 {
+		return "", err
+	}
+	_, err = w.cat.NoteSchedule(ctx, all[i], s.done, time.Time{})
+	return all[i].Spec, err
 }
 
 // groups returns the group that the versions form at each remote. A medium alone forms none.
