@@ -375,6 +375,9 @@ type Unsealed struct {
 	Lane Lane            `json:"lane"`
 	Size atoll.BlockNo   `json:"size"` // limit in blocks
 	Salt crypt.Salt      `json:"salt,omitempty"`
+	// Tentative says that not every replica is known to exist yet, so nothing was written.
+	// Servers that ignore or drop the field merely wait for more replicas in a recovery.
+	Tentative bool `json:"tentative,omitempty"`
 }
 
 // Sealed is a segment whose length is fixed.

@@ -39,6 +39,17 @@ func headRegister(h catalog.Head, lane catalog.Lane, copyset atoll.CopysetID, si
 	return h, seg, nil
 }
 
+// headConfirm notes that a segment is no longer tentative.
+func headConfirm(h catalog.Head, seg atoll.SegmentID) (catalog.Head, error) {
+	i := unsealedAt(h, seg)
+	if i < 0 {
+		return h, fmt.Errorf("confirm segment %v: not among the unsealed of the head: %w", seg, atoll.ErrNotExist)
+	}
+	h.Unsealed = slices.Clone(h.Unsealed)
+	h.Unsealed[i].Tentative = false
+	return h, nil
+}
+
 // full reports whether a head has no room for another unsealed segment of a lane.
 func full(h catalog.Head, lane catalog.Lane) bool {
 	n := 0

@@ -247,7 +247,7 @@ type registry struct{ m *Medium }
 var _ stream.Registry = registry{}
 
 // Register gives the next segment of a lane its id (M1).
-func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.CopysetID, size atoll.BlockNo) (atoll.SegmentID, error) {
+func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.CopysetID, size atoll.BlockNo, tentative bool) (atoll.SegmentID, error) {
 	var seg atoll.SegmentID
 	var salt crypt.Salt
 	lane := &r.m.lanes[l]
@@ -259,6 +259,7 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 		if h, seg, err = headRegister(h, l, copyset, size); err == nil {
 			salt = r.m.newSalt() // within the change, which StartEncrypting waits for
 			h.Unsealed[len(h.Unsealed)-1].Salt = salt
+			h.Unsealed[len(h.Unsealed)-1].Tentative = tentative
 		}
 		return h, err
 	})
@@ -271,6 +272,14 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 	r.m.opts.Nodes.Account(copyset, size.Bytes())
 	r.m.settle(seg, entry{State: stateOpen, Lane: l, Copyset: copyset, Size: size, Salt: salt})
 	return seg, nil
+}
+
+// Confirm records that every replica of a tentative segment exists.
+func (r registry) Confirm(ctx context.Context, seg atoll.SegmentID) error {
+	if err := r.m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headConfirm(h, seg) }); err != nil {
+		return r.m.note(err)
+	}
+	return nil
 }
 
 // Seal records a segment's length.

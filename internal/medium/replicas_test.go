@@ -33,7 +33,7 @@ func TestUnansweredRegistration(t *testing.T) {
 			return h
 		}
 		before := head()
-		if _, err := k.m.Registry().Register(losingAnswer(t, c), catalog.Hot, before.Sealed[0].Seg.Copyset, 64); err == nil {
+		if _, err := k.m.Registry().Register(losingAnswer(t, c), catalog.Hot, before.Sealed[0].Seg.Copyset, 64, false); err == nil {
 			t.Fatal("the answer has arrived")
 		}
 		after := head()
@@ -135,7 +135,7 @@ func TestAbandonedSegmentIsDeleted(t *testing.T) {
 		if err := errors.Join(err, k.put(1, 7), k.checkpoint()); err != nil {
 			t.Fatal(err)
 		}
-		seg, err := k.m.Registry().Register(ctx, catalog.Hot, set.ID, 64)
+		seg, err := k.m.Registry().Register(ctx, catalog.Hot, set.ID, 64, false)
 		if err := errors.Join(err, c.Node(1).Create(ctx, seg, k.m.Epoch(), 64), k.m.Registry().Abandon(ctx, seg)); err != nil {
 			t.Fatal(err)
 		}
@@ -159,4 +159,29 @@ func losingAnswer(t *testing.T, c *mediumtest.Cluster) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 150*time.Millisecond)
 	t.Cleanup(cancel)
 	return ctx
+}
+
+func TestTentativeUntilConfirmed(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		o := c.Owner("a")
+		rec := o.Create("toy", 64)
+		k := openToy(t, o, rec.ID)
+		newest := func(err error) catalog.Unsealed {
+			h, failed := o.Options().Catalog.Head(t.Context(), rec.ID)
+			if err != nil || failed != nil {
+				t.Fatal(err, failed)
+			}
+			return h.Unsealed[len(h.Unsealed)-1]
+		}
+		seg, err := k.m.Registry().Register(t.Context(), catalog.Hot, newest(k.put(1, 7)).Seg.Copyset, 64, true)
+		if u := newest(err); u.Seg != seg || !u.Tentative {
+			t.Errorf("registered: %+v", u)
+		}
+		if u := newest(k.m.Registry().Confirm(t.Context(), seg)); u.Seg != seg || u.Tentative {
+			t.Errorf("confirmed: %+v", u)
+		}
+		if err := k.m.Registry().Abandon(t.Context(), seg); err != nil {
+			t.Error(err)
+		}
+	})
 }

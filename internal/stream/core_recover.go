@@ -16,7 +16,7 @@ import (
 //   - wait for all copies; go on without those that cannot be reached when two
 //     copies gave evidence, without silent ones after atoll.FenceWait;
 //   - with one piece of evidence go on only after that time and only if it is
-//     Clean, unless the segment has no other copy;
+//     Clean, or Absent for a tentative segment, unless the segment has no other copy;
 //     An operator's word (forced) takes the place of "Clean";
 //   - the longest evidence is the length, unless a copy is sealed already;
 //   - complete the other copies with evidence, seal, and list the rest as
@@ -32,6 +32,8 @@ type recoverCore struct {
 	length  atoll.BlockNo
 	source  int // a copy that has the whole length
 	bugs    Bugs
+
+	tentative bool // The catalog says that nothing was written.
 }
 
 type copyState uint8
@@ -58,7 +60,8 @@ func (r *recoverCore) evidence(i int) bool {
 
 // vouches reports whether the copy's answer would do alone.
 func (r *recoverCore) vouches(i int) bool {
-	return r.copies[i].tail.Grade == wire.Clean || r.bugs.TrustUnknown
+	grade := r.copies[i].tail.Grade
+	return grade == wire.Clean || grade == wire.Absent && r.tentative || r.bugs.TrustUnknown
 }
 
 func (r *recoverCore) lengthOf(i int) atoll.BlockNo {

@@ -151,7 +151,7 @@ func (c *writerCore) registered(ev event) {
 		c.noSegment(ev.err)
 		return
 	}
-	s.id, s.nodes, s.size = ev.id, ev.nodes, ev.size
+	s.id, s.nodes, s.size, s.tentative = ev.id, ev.nodes, ev.size, ev.tentative
 	s.state, s.since = segCreating, c.awake
 	for _, f := range c.failed {
 		if f.at > s.failures && slices.Contains(s.nodes, f.node) {
@@ -193,15 +193,32 @@ func (c *writerCore) created(ev event) {
 	if s == nil || s.no != ev.seg || s.state != segCreating {
 		return
 	}
-	if ev.err == nil {
-		s.created |= 1 << ev.copy
-		if s.created == s.all() {
-			s.state, s.since = segReady, c.awake
-			c.tries, c.lastErr = 0, nil
-		}
+	if ev.err != nil {
+		c.createFailed(ev.copy, ev.err)
 		return
 	}
-	c.createFailed(ev.copy, ev.err)
+	switch s.created |= 1 << ev.copy; {
+	case s.created != s.all():
+	case s.tentative:
+		s.state = segConfirming
+		c.emit(effect{kind: fxConfirm, seg: s.no, id: s.id})
+	default:
+		c.nextIsReady()
+	}
+}
+
+// confirmed lets a tentative segment take batches.
+func (c *writerCore) confirmed(ev event) {
+	if ev.err != nil {
+		c.stop(ev.err)
+	} else if c.next != nil && c.next.no == ev.seg {
+		c.nextIsReady()
+	}
+}
+
+func (c *writerCore) nextIsReady() {
+	c.next.state, c.next.since = segReady, c.awake
+	c.tries, c.lastErr = 0, nil
 }
 
 func (c *writerCore) createFailed(copy int, err error) {

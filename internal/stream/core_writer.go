@@ -92,6 +92,7 @@ type segState uint8
 const (
 	segRegistering segState = iota + 1
 	segCreating
+	segConfirming
 	segReady
 	segSealing   // waiting for the nodes' seals
 	segRecording // waiting for the catalog
@@ -112,6 +113,8 @@ type coreSeg struct {
 	acked    atoll.BlockNo // of what all copies have
 	batches  int
 	holds    bool // holds back acknowledgements until recorded
+
+	tentative bool // The segment must be confirmed before its first batch (R1).
 }
 
 func (s *coreSeg) all() uint8 { return 1<<len(s.nodes) - 1 }
@@ -137,7 +140,7 @@ const (
 	evTick        eventKind = iota + 1
 	evEntry                 // recs, blocks: an entry was queued
 	evAnswer                // batch, copy, err: a copy answered
-	evRegistered            // seg, id, nodes, size, class, err
+	evRegistered            // seg, id, nodes, size, class, tentative, err
 	evCreated               // seg, copy, err
 	evNodesSealed           // seg, mask of copies that failed
 	evRecorded              // seg, err: its seal or abandon is in the catalog
@@ -145,6 +148,7 @@ const (
 	evClose                 // the same, and take no more
 	evLost                  // the lease has ended for good
 	evDropNext              // give up the next segment
+	evConfirmed             // seg, err
 )
 
 type event struct {
@@ -163,6 +167,8 @@ type event struct {
 	size  atoll.BlockNo
 	class Class
 	err   error
+
+	tentative bool
 }
 
 type effectKind uint8
@@ -179,6 +185,7 @@ const (
 	fxAbandon                         // seg, id
 	fxRolled                          // the request to roll is done
 	fxStopped                         // err: nothing more will happen
+	fxConfirm                         // seg, id
 )
 
 type effect struct {
@@ -245,6 +252,8 @@ func (c *writerCore) apply(ev event) {
 		c.registered(ev)
 	case evCreated:
 		c.created(ev)
+	case evConfirmed:
+		c.confirmed(ev)
 	case evNodesSealed:
 		c.nodesSealed(ev)
 	case evRecorded:

@@ -555,7 +555,7 @@ func (c *fakeCluster) pause() {
 	time.Sleep(lag) // only inside a bubble, or zero
 }
 
-func (c *fakeCluster) Register(_ context.Context, lane catalog.Lane, set atoll.CopysetID, size atoll.BlockNo) (atoll.SegmentID, error) {
+func (c *fakeCluster) Register(_ context.Context, lane catalog.Lane, set atoll.CopysetID, size atoll.BlockNo, tentative bool) (atoll.SegmentID, error) {
 	c.pause()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -564,8 +564,18 @@ func (c *fakeCluster) Register(_ context.Context, lane catalog.Lane, set atoll.C
 	}
 	seg := atoll.SegmentID{Medium: 7, Ordinal: c.next, Copyset: set}
 	c.next++
-	c.unsealed = append(c.unsealed, catalog.Unsealed{Seg: seg, Lane: lane, Size: size})
+	c.unsealed = append(c.unsealed, catalog.Unsealed{Seg: seg, Lane: lane, Size: size, Tentative: tentative})
 	return seg, nil
+}
+
+func (c *fakeCluster) Confirm(_ context.Context, seg atoll.SegmentID) error {
+	c.pause()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if i := slices.IndexFunc(c.unsealed, func(u catalog.Unsealed) bool { return u.Seg == seg }); i >= 0 && c.refuse == nil {
+		c.unsealed[i].Tentative = false
+	}
+	return c.refuse
 }
 
 func (c *fakeCluster) remove(seg atoll.SegmentID) error {

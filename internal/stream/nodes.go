@@ -146,6 +146,18 @@ func (n *Nodes) AddLocal(id atoll.NodeID, w wire.Node) {
 	}
 }
 
+// countRemote returns how many of the nodes are in other processes.
+func (n *Nodes) countRemote(ids []atoll.NodeID) (count int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, id := range ids {
+		if p := n.mu.peers[id]; p == nil || !p.local {
+			count++
+		}
+	}
+	return count
+}
+
 // RemoveLocal forgets a node of this process, before it is closed.
 func (n *Nodes) RemoveLocal(id atoll.NodeID) {
 	n.mu.Lock()

@@ -66,7 +66,7 @@ func (n *Nodes) recoverSegment(ctx context.Context, u catalog.Unsealed, epoch at
 		return sealed, err
 	}
 	r := &recovery{Nodes: n, epoch: epoch, peers: make([]wire.Node, len(members))}
-	r.core = recoverCore{seg: u.Seg, nodes: members, bugs: activeBugs(), forced: force}
+	r.core = recoverCore{seg: u.Seg, nodes: members, bugs: activeBugs(), forced: force, tentative: u.Tentative}
 	if err := r.fence(ctx); err != nil {
 		return sealed, err
 	}

@@ -49,11 +49,14 @@ func (w *Writer) runCatalog() {
 		case <-w.ctx.Done():
 			return
 		case j := <-w.catalog:
-			if j.fx.kind == fxRegister {
+			switch j.fx.kind {
+			case fxRegister:
 				w.tell(w.registerSegment(j.fx.seg, j.fx.need))
-				continue
+			case fxConfirm:
+				w.tell(event{kind: evConfirmed, seg: j.fx.seg, err: w.persist(j)})
+			default:
+				w.tell(event{kind: evRecorded, seg: j.fx.seg, err: w.persist(j)})
 			}
-			w.tell(event{kind: evRecorded, seg: j.fx.seg, err: w.persist(j)})
 		}
 	}
 }
@@ -75,7 +78,9 @@ func (w *Writer) registerSegment(no segNo, need demand) event {
 	if err != nil {
 		return ev
 	}
-	ev.id, ev.err = w.opts.Registry.Register(ctx, w.opts.Lane, set.ID, ev.size)
+	// If this server fails before the only remote replica exists, a successor gets one answer: Absent (R1).
+	ev.tentative = len(set.Nodes) > 1 && w.opts.Nodes.countRemote(set.Nodes) == 1
+	ev.id, ev.err = w.opts.Registry.Register(ctx, w.opts.Lane, set.ID, ev.size, ev.tentative)
 	if want := w.policy().Replicas; ev.err == nil && len(set.Nodes) < want {
 		w.log.Warn("segment has too few replicas", "seg", ev.id, "copies", len(set.Nodes), "want", want)
 		if m := w.opts.Metrics; m != nil {
@@ -85,7 +90,7 @@ func (w *Writer) registerSegment(no segNo, need demand) event {
 	return ev
 }
 
-// persist records a seal or an abandon, however often it takes.
+// persist records a confirmation, a seal or an abandon, however often it takes.
 func (w *Writer) persist(j catalogJob) error {
 	backoff := retry.NewBackoff(10*time.Millisecond, time.Second)
 	for {
@@ -103,7 +108,10 @@ func (w *Writer) persist(j catalogJob) error {
 func (w *Writer) tryPersist(j catalogJob) error {
 	ctx, cancel := context.WithTimeout(w.ctx, catalogTimeout)
 	defer cancel()
-	if j.fx.kind == fxAbandon {
+	switch j.fx.kind {
+	case fxConfirm:
+		return w.opts.Registry.Confirm(ctx, j.fx.id)
+	case fxAbandon:
 		return w.opts.Registry.Abandon(ctx, j.fx.id)
 	}
 	return w.opts.Registry.Seal(ctx, j.sealed)

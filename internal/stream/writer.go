@@ -27,7 +27,9 @@ import (
 type Registry interface {
 	// Register enters a new unsealed segment and returns its name, which is
 	// never given out twice. It is called before any node hears of the segment.
-	Register(ctx context.Context, lane catalog.Lane, copyset atoll.CopysetID, size atoll.BlockNo) (atoll.SegmentID, error)
+	Register(ctx context.Context, lane catalog.Lane, copyset atoll.CopysetID, size atoll.BlockNo, tentative bool) (atoll.SegmentID, error)
+	// Confirm records that every replica of a tentative segment exists.
+	Confirm(ctx context.Context, seg atoll.SegmentID) error
 	// Seal records a segment's final length. Segments may be sealed in another
 	// order than they were registered.
 	Seal(ctx context.Context, s catalog.Sealed) error
@@ -637,7 +639,7 @@ func (w *Writer) do(fx effect) {
 		w.create(fx)
 	case fxSealNodes:
 		w.sealNodes(fx)
-	case fxRegister, fxRecord, fxAbandon:
+	case fxRegister, fxConfirm, fxRecord, fxAbandon:
 		w.report(fx)
 	case fxRolled:
 		for _, c := range w.waiters {
