@@ -100,6 +100,9 @@ func (t *Throttle) Wait(ctx context.Context, op Op, n int64) error {
 	return err
 }
 
+// Active reports whether Wait may delay an operation.
+func (t *Throttle) Active() bool { return t != nil && t.on.Load() }
+
 // now returns the time of the Throttle's clock.
 func (t *Throttle) now() int64 { return int64(time.Since(t.base)) }
 

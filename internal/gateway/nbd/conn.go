@@ -68,6 +68,7 @@ type conn struct {
 	overQuota atomic.Bool // the reader waits for quota
 	receiving atomic.Bool // the payload of a request with a grant
 	out       replies
+	writes    writeQueue
 	paces     [2]pace       // of reads and writes
 	lone      loner         // as in
 	held      atomic.Uint64 // odd while the reader carries out a request (inline.go)
@@ -263,6 +264,13 @@ func (c *conn) work(leading bool) {
 			if leading = c.letGo(held); !leading {
 				c.lone.doubt()
 				c.flushReplies() // the new reader may be waiting for the client already
+			}
+			continue
+		}
+		if c.batches(r) {
+			if leading = !c.queueWrite(r); !leading {
+				c.pass()
+				c.runBatches()
 			}
 			continue
 		}

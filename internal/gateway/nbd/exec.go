@@ -117,6 +117,11 @@ func (c *conn) execute(r *request) {
 			err = c.dev.Prefetch(c.ctx, off, n)
 		}
 	}
+	c.conclude(r, err)
+}
+
+// conclude makes the reply of a request that returns no data.
+func (c *conn) conclude(r *request, err error) {
 	if err != nil {
 		c.failWith(r, err, r.off)
 		return
