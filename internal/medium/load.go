@@ -164,11 +164,11 @@ func (m *Medium) countOwn() {
 }
 
 // loadKind reads the kind's root if it is not inline. A clone that has none yet
-// begins with that of its parent's version.
+// begins with that of its parent's version, even if it has a manifest.
 func (m *Medium) loadKind(ctx context.Context) error {
 	man := m.mu.man
 	m.root = man.Root
-	if parent := m.Info().Parent; m.mu.ref.IsZero() && parent != nil {
+	if parent := m.Info().Parent; man.RootLen == 0 && parent != nil {
 		root, err := m.line.Load().root(ctx, parent.Version)
 		if err != nil {
 			return fmt.Errorf("load the parent's root: %w", err)

@@ -354,7 +354,7 @@ func (m *Medium) Detach(ctx context.Context) error {
 		return nil
 	}
 	m.mu.Lock()
-	own := !m.mu.ref.IsZero()
+	own := m.mu.man.RootLen > 0
 	m.mu.Unlock()
 	if !own {
 		return fmt.Errorf("detach medium %v: it has no root of its own yet: %w", m.id, atoll.ErrInvalid)
