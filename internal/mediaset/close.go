@@ -17,7 +17,7 @@ import (
 const maxParallelCloses = 16
 
 // recodeWait is how long a volume without users is kept open at most for its
-// segments to be encoded: there may be too few nodes for it.
+// pages to be reordered, or its segments to be encoded: there may be too few nodes for it.
 const recodeWait = 20 * IdleClose
 
 // remove takes a volume out of the set, to be ended by the caller. v.mu is held.
@@ -171,7 +171,7 @@ func (o *Handle) CloseIdle(idle time.Duration) bool {
 	v.mu.Lock()
 	since := time.Since(o.idle)
 	v.mu.Unlock()
-	if idle > 0 && (since < recodeWait && o.Recoding() || o.mustStayOpen()) {
+	if idle > 0 && (since < recodeWait && (o.Recoding() || o.usable() && o.volume.Reordering()) || o.mustStayOpen()) {
 		return false
 	}
 	v.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sort"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -427,7 +428,18 @@ func (c *copier) plan(live []Run) error {
 		}
 		c.pieces = append(c.pieces, pieces)
 	}
+	sort.Sort(byPlace{c})
 	return nil
+}
+
+// byPlace sorts a copier's runs as they lie in the segment, which keeps the order that Reorder has made.
+type byPlace struct{ *copier }
+
+func (c byPlace) Len() int           { return len(c.runs) }
+func (c byPlace) Less(i, j int) bool { return c.pieces[i][0].at < c.pieces[j][0].at }
+func (c byPlace) Swap(i, j int) {
+	c.runs[i], c.runs[j] = c.runs[j], c.runs[i]
+	c.pieces[i], c.pieces[j] = c.pieces[j], c.pieces[i]
 }
 
 // find returns where in the segment a run lies.

@@ -107,6 +107,14 @@ func (m *Medium) decrypt(salt crypt.Salt, o atoll.Ordinal, block atoll.BlockNo, 
 
 // decrypt is like Medium.decrypt. The key comes from the record, which stays as long as a pin does.
 func (f *foreign) decrypt(ctx context.Context, salt crypt.Salt, o atoll.Ordinal, block atoll.BlockNo, p []byte, sums []uint32) error {
+	cipher, err := f.cipher(ctx, salt, o)
+	if err == nil {
+		cipher.Decrypt(block, p, sums)
+	}
+	return err
+}
+
+func (f *foreign) cipher(ctx context.Context, salt crypt.Salt, o atoll.Ordinal) (crypt.Segment, error) {
 	key := f.key.Load()
 	if key == nil {
 		rec, err := f.opts.Catalog.Medium(ctx, f.id)
@@ -114,15 +122,14 @@ func (f *foreign) decrypt(ctx context.Context, salt crypt.Salt, o atoll.Ordinal,
 			key, err = f.opts.unwrap(rec)
 		}
 		if err != nil {
-			return fmt.Errorf("read segment %d of medium %v: %w", o, f.id, err)
+			return crypt.Segment{}, fmt.Errorf("read segment %d of medium %v: %w", o, f.id, err)
 		}
 		if key == nil {
-			return errNoMediumKey(f.id, o)
+			return crypt.Segment{}, errNoMediumKey(f.id, o)
 		}
 		f.key.Store(key)
 	}
-	crypt.Segment{Key: key, Salt: salt, Ordinal: o}.Decrypt(block, p, sums)
-	return nil
+	return crypt.Segment{Key: key, Salt: salt, Ordinal: o}, nil
 }
 
 // replayedSalt returns the salt of a batch that is replayed. The table lacks it only if a

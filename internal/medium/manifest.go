@@ -566,9 +566,10 @@ func (m *Medium) appendOwn(ctx context.Context, lane catalog.Lane, kind segment.
 // appendOwnAll writes records of this package, as many in one batch as fit, and
 // returns where they are.
 func (m *Medium) appendOwnAll(ctx context.Context, lane catalog.Lane, list []ownRecord) (refs []Ref, err error) {
+	fits := func(records, blocks int) bool { return segment.Fits(records, blocks) && blocks <= int(m.usual())/2 }
 	for len(list) > 0 {
 		n, blocks := 0, 0
-		for n < len(list) && (n == 0 || segment.Fits(n+1, blocks+len(list[n].bytes)/atoll.BlockSize)) {
+		for n < len(list) && (n == 0 || fits(n+1, blocks+len(list[n].bytes)/atoll.BlockSize)) {
 			blocks += len(list[n].bytes) / atoll.BlockSize
 			n++
 		}

@@ -48,7 +48,7 @@ type run struct {
 }
 
 // remap is the decoded record. It never changes. A segment of 64 MiB takes 3 KiB
-// however scattered the blocks are that moved.
+// however scattered the blocks are that moved, unless Reorder has changed their order.
 type remap struct {
 	Medium  atoll.MediumID
 	Ordinal atoll.Ordinal
@@ -208,18 +208,18 @@ func (r *remap) find(block atoll.BlockNo) (o atoll.Ordinal, at, n atoll.BlockNo,
 	}
 	word, bit := r.bits[w], uint(block%64)
 	if word>>bit&1 == 0 {
-		return 0, 0, r.span(block, 0), false
+		return 0, 0, r.span(block, 0, atoll.MaxSegmentBlocks), false
 	}
 	i := r.rank[w] + uint32(bits.OnesCount64(word&(1<<bit-1)))
 	k := sort.Search(len(r.starts), func(k int) bool { return r.starts[k] > i }) - 1
 	v, off := r.runs[k], atoll.BlockNo(i-r.starts[k])
-	return v.Ordinal, v.Block + off, min(v.Blocks-off, r.span(block, 1)), true
+	return v.Ordinal, v.Block + off, min(v.Blocks-off, r.span(block, 1, v.Blocks-off)), true
 }
 
 // span returns how many bits from block on are equal to bit; beyond the bitmap
-// all are 0.
-func (r *remap) span(block atoll.BlockNo, bit uint64) (n atoll.BlockNo) {
-	for b := block; ; {
+// all are 0. It may stop counting at enough.
+func (r *remap) span(block atoll.BlockNo, bit uint64, enough atoll.BlockNo) (n atoll.BlockNo) {
+	for b := block; n < enough; {
 		w := int(b / 64)
 		if w >= len(r.bits) {
 			if bit == 0 {
@@ -238,4 +238,5 @@ func (r *remap) span(block atoll.BlockNo, bit uint64) (n atoll.BlockNo) {
 		n += atoll.BlockNo(room)
 		b += atoll.BlockNo(room)
 	}
+	return n
 }

@@ -49,7 +49,10 @@ func (k *keeper) run(ctx context.Context) {
 func (k *keeper) step(s *serving) {
 	ctx, cancel := context.WithTimeout(context.Background(), opTimeout)
 	defer cancel()
-	switch x := k.rng.IntN(10); {
+	switch x := k.rng.IntN(12); {
+	case x >= 10: // The history has no entry for this, since it must change nothing.
+		_, cost, err := s.vol.Reorder(ctx, []uint32{0}, 1<<30)
+		k.w.note("reorder", cost, kindOf(err))
 	case x < 2 && len(k.kept) > 0:
 		v := k.kept[k.rng.IntN(len(k.kept))]
 		o := &op{client: "keeper", era: s.era, kind: opRestore, pages: k.w.cfg.pages, fua: true}

@@ -40,6 +40,11 @@ type contents struct {
 // compact moves what is live in segments elsewhere, and returns how many blocks
 // that were.
 func (v *Volume) compact(ctx context.Context, from ...atoll.Ordinal) (moved atoll.BlockNo, err error) {
+	return v.compactWith(ctx, from, v.move)
+}
+
+// compactWith is compact with the function that empties the segments.
+func (v *Volume) compactWith(ctx context.Context, from []atoll.Ordinal, move func(context.Context, []medium.Cargo) error) (moved atoll.BlockNo, err error) {
 	for range compactTries {
 		if err := v.Settled(ctx); err != nil {
 			return 0, err
@@ -70,7 +75,7 @@ func (v *Volume) compact(ctx context.Context, from ...atoll.Ordinal) (moved atol
 		}
 		// What is dead now is so for ever. What died since may be unknown to
 		// the medium already.
-		if err := v.move(ctx, cargo); !errors.Is(err, atoll.ErrInvalid) {
+		if err := move(ctx, cargo); !errors.Is(err, atoll.ErrInvalid) {
 			for _, c := range cargo {
 				for _, r := range c.Live {
 					moved += r.Blocks

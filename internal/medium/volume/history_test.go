@@ -368,6 +368,9 @@ func (d *histDisk) usage() {
 }
 
 func (d *histDisk) compact() {
+	if b, ok := d.b.(*medBacking); ok && d.m.rng.IntN(3) == 0 {
+		d.reorder(b.med)
+	}
 	for _, c := range d.b.victims() {
 		_, err := d.v.compact(d.m.t.Context(), c)
 		d.note("compact %d: %v", c, err)

@@ -49,6 +49,7 @@ type Pool struct {
 	short       atomic.Int64  // short is when writers began to find no space, in nanoseconds.
 	changed     atomic.Bool   // Something was deleted since the sums were made.
 	compactions chan struct{} // This semaphore limits compactions while space is short.
+	reordering  atomic.Bool   // One volume at a time reorders its pages.
 
 	// departed and arrived count the bytes whose append to the log has begun and ended. In between, bytes may
 	// count twice: as owed, and as used.

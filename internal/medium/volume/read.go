@@ -152,6 +152,9 @@ func (v *Volume) fill(ctx context.Context, p pageNo, dst []byte, locs []atoll.Lo
 			n++
 		}
 	}
+	if done, err := v.gatherRuns(ctx, p, dst, locs, runs[:n]); done {
+		return err
+	}
 	switch n {
 	case 0:
 		return nil

@@ -138,7 +138,8 @@ func (v *Volume) prefetch(ctx context.Context, r pageRange) error {
 		if err := v.pages.lookup(ctx, p, locs[:n]); err != nil {
 			return err
 		}
-		for i := 0; i < n; {
+		gathered := v.prefetchGathered(ctx, p, locs[:n])
+		for i := 0; i < n && !gathered; {
 			j := i
 			for j < n && locs[j] != 0 && (j == i || follows(locs[j-1], locs[j])) && !v.cache.has(v.key(locs[j])) {
 				j++
@@ -155,6 +156,21 @@ func (v *Volume) prefetch(ctx context.Context, r pageRange) error {
 		p += pageNo(n)
 	}
 	return nil
+}
+
+// prefetchGathered reads pages into the cache by gatherAhead, and reports success.
+func (v *Volume) prefetchGathered(ctx context.Context, p pageNo, locs []atoll.Location) bool {
+	buf := host.Alloc(len(locs) * atoll.BlockSize)
+	defer buf.Release()
+	if !v.gatherAhead(ctx, p, buf.Bytes(), locs) {
+		return false
+	}
+	for i, loc := range locs {
+		if loc != 0 {
+			v.cache.add(v.key(loc), buf.Bytes()[i*atoll.BlockSize:][:atoll.BlockSize], true)
+		}
+	}
+	return true
 }
 
 func (v *Volume) prefetchRun(ctx context.Context, p pageNo, locs []atoll.Location) error {

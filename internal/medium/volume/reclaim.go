@@ -300,6 +300,7 @@ func (v *Volume) compactor(first bool) {
 			rest := v.compactOne(ctx, s, hurry)
 			if first && !hurry && rest == easyRest {
 				rest = v.recode(ctx)
+				v.reorderIfIdle(ctx)
 			}
 			next = time.Now().Add(rest)
 		}

@@ -83,6 +83,9 @@ func (v *Volume) readStretch(ctx context.Context, s *stretch) {
 		clear(locs)
 		return
 	}
+	if v.gatherAhead(ctx, s.from, s.buf.Bytes(), locs) {
+		return
+	}
 	for i, j := 0, 0; i < len(locs); i = j {
 		for j = i + 1; j < len(locs) && locs[i] != 0 && follows(locs[j-1], locs[j]); {
 			j++

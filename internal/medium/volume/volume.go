@@ -126,6 +126,9 @@ type Volume struct {
 	uncertain uncertainPages
 	external  Pages // If it is set, external replaces the map and the log.
 
+	gatherer gatherer // It is nil if the store cannot gather.
+	scans    scans
+
 	hist    history
 	era     atomic.Uint64          // counts restores
 	durable atomic.Pointer[rooted] // map of the root in force; nil before the first
@@ -153,6 +156,7 @@ func Open(ctx context.Context, s Store, o Options) (*Volume, error) {
 		base: info.Base(),
 		ckpt: make(chan struct{}, 1), ckptKick: make(chan struct{}, 1), commits: make(chan struct{}, 1),
 	}
+	v.gatherer = gathererOf(s)
 	v.hist.init()
 	v.reclaim.init()
 	v.admission.dirty = v.NewClaim()
