@@ -75,6 +75,8 @@ type writerCore struct {
 	closing  bool
 	stopped  error // set once, for good
 
+	share *fairShare // It can delay batches, and nothing else.
+
 	fx []effect
 }
 
@@ -319,6 +321,7 @@ func (c *writerCore) commit() {
 		}
 		c.cur.acked = b.end
 		c.inTime(c.awake - b.sent)
+		c.share.acknowledged(c.awake - b.sent)
 		end := b.first + uint64(b.n)
 		if first := max(b.first, c.head); first < end {
 			c.emit(effect{kind: fxAck, batch: c.firstNo, first: first, n: int(end - first)})
@@ -344,6 +347,7 @@ func (c *writerCore) settle() {
 		}
 	}
 	c.finishRequests()
+	c.share.report()
 }
 
 // expire fails entries past their deadline.
@@ -393,12 +397,15 @@ func (c *writerCore) sendBatches() {
 
 // sendBatch sends as many waiting entries as fit in one batch and the segment.
 func (c *writerCore) sendBatch() bool {
-	s := c.cur
+	s, limit := c.cur, c.share.batchLimit()
+	if limit == 0 {
+		return false
+	}
 	recs, blocks, n := 0, 0, 0
 	for p := c.sent; p < c.tail; p++ {
 		e := c.entry(p)
 		r, b := recs+e.recs, blocks+e.blocks
-		if !fitsBatch(r, b) || !fitsSegment(s, b) {
+		if !fitsBatch(r, b) || !fitsSegment(s, b) || n > 0 && b > limit {
 			break
 		}
 		recs, blocks, n = r, b, n+1

@@ -15,6 +15,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/wire"
 )
 
@@ -53,6 +54,7 @@ type Nodes struct {
 	wg      sync.WaitGroup
 	closed  atomic.Bool
 	space   spaceView
+	fair    qos.Fair
 
 	mu struct {
 		sync.RWMutex // guards the fields below; held for memory work only

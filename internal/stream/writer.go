@@ -194,6 +194,7 @@ func OpenWriter(o WriterOptions) (*Writer, error) {
 		soft: 50 * time.Millisecond, hard: 250 * time.Millisecond, silent: time.Second,
 		segment: atoll.BlockNo(o.Policy.Segment), copies: o.Policy.Replicas, retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 32, bugs: activeBugs(),
 	})
+	w.core.share = newFairShare(w)
 	w.wg.Go(w.runCatalog)
 	w.wg.Go(w.run)
 	return w, nil

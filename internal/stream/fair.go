@@ -1,0 +1,69 @@
+package stream
+
+import (
+	"math"
+	"time"
+
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/qos"
+)
+
+// fairShare connects a writer's core to the qos.Fair of its process. It belongs to whoever has the writer's turn.
+// A nil fairShare holds nothing back.
+type fairShare struct {
+	flow   *qos.Flow
+	core   *writerCore
+	offset time.Duration // offset converts the writer's clock to that of its Nodes.
+	waits  bool          // A batch was refused since the last report.
+}
+
+func newFairShare(w *Writer) *fairShare {
+	wake := func() {
+		select {
+		case w.results <- event{kind: evTick}:
+		default: // The results that are queued wake the writer.
+		}
+	}
+	nodes := w.opts.Nodes
+	return &fairShare{flow: nodes.fair.NewFlow(w.opts.Lane == catalog.Bulk, wake), core: w.core, offset: w.start.Sub(nodes.epoch)}
+}
+
+func (s *fairShare) now() time.Duration { return s.core.now + s.offset }
+
+func (s *fairShare) inFlight() qos.Load {
+	c := s.core
+	if c.inflight == 0 || c.cur == nil {
+		return qos.Load{}
+	}
+	load := qos.Load{Blocks: int(c.cur.end - c.cur.acked)}
+	for p := c.head; p < c.sent; p++ {
+		load.Writes += c.entry(p).recs
+	}
+	return load
+}
+
+// batchLimit returns how many blocks the next batch should have at most, or 0 if it has to wait.
+func (s *fairShare) batchLimit() int {
+	if s == nil {
+		return math.MaxInt
+	}
+	c := s.core
+	limit := s.flow.Ask(s.now(), s.inFlight(), qos.Load{Writes: c.waitRecs, Blocks: c.waitBlocks})
+	s.waits = limit == 0
+	return limit
+}
+
+// acknowledged notes a durable batch that was sent so long ago.
+func (s *fairShare) acknowledged(took time.Duration) {
+	if s != nil {
+		s.flow.Done(s.now(), took)
+	}
+}
+
+// report is called whenever the core has settled.
+func (s *fairShare) report() {
+	if s != nil {
+		s.flow.Report(s.now(), s.inFlight(), s.waits && s.core.stopped == nil)
+		s.waits = false
+	}
+}
