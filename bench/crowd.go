@@ -14,6 +14,9 @@ const (
 
 var neighbourGoals = []rowGoal{
 	{"p99, of alone", "-alone", goal{}, func(s, alone summary) float64 { return s.p99 / alone.p99 }},
+	{"p99, ms", "-alone", goal{most: 15}, func(s, _ summary) float64 { return s.p99 / 1e3 }},
+	rateGoal("-alone", 0.98),
+	{"busy clients' writes a second", "-alone", goal{}, func(s, _ summary) float64 { return s.busyRate }},
 }
 
 // crowdRows describe each busy client. The first row measures all of them, and the others

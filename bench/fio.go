@@ -97,5 +97,9 @@ func parseFio(out []byte) (sample, error) {
 	if job.Operations == 0 || len(job.Latency.Bins) == 0 {
 		return sample{}, errors.New("fio's report has no operations")
 	}
-	return sample{operations: job.Operations, took: time.Duration(max(job.Milliseconds, 1)) * time.Millisecond, latencies: job.Latency.Bins}, nil
+	s := sample{operations: job.Operations, took: time.Duration(max(job.Milliseconds, 1)) * time.Millisecond, latencies: job.Latency.Bins}
+	for _, busy := range report.Jobs[1:] {
+		s.busyRate += 1e3 * float64(busy.Write.Operations) / float64(max(busy.Write.Milliseconds, 1))
+	}
+	return s, nil
 }

@@ -57,6 +57,7 @@ func parts() []part {
 		{scenario{"filled", (*versionsBench).filled}, 5, 3 * time.Second, filledRows},
 		{scenario{"delay", (*versionsBench).delay}, 5, time.Second, delayRows(nil)},
 		{scenario{"crowd", (*versionsBench).crowd}, 5, 2 * time.Second, crowdRows},
+		{scenario{"scan", (*versionsBench).scan}, 5, time.Second, scanRows},
 	}
 	for _, s := range scenarios {
 		all = append(all, part{s, 3, 5 * time.Second, nil})

@@ -50,7 +50,7 @@ func TestReportJudgesThreeServersIn80Columns(t *testing.T) {
 	for name, operations := range map[string]int64{"three": 300, "three-before": 150, "floor": 600, "bare": 500, "bare-flush": 1000} {
 		r.chosen = append(r.chosen, target{name: name, atoll: strings.HasPrefix(name, "three")})
 		for _, row := range r.rows {
-			r.results[row.name][name] = []sample{{operations, time.Second, time.Second, histogram{2 * time.Second: operations}}}
+			r.results[row.name][name] = []sample{{operations, time.Second, time.Second, histogram{2 * time.Second: operations}, 0}}
 		}
 	}
 	var out strings.Builder

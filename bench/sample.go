@@ -29,6 +29,7 @@ type sample struct {
 	took       time.Duration
 	cpu        time.Duration // cpu is the total of all servers.
 	latencies  histogram
+	busyRate   float64 // busyRate is the writes a second of a neighbour's busy clients.
 }
 
 // rate returns operations a second.
@@ -42,20 +43,22 @@ func (s sample) cpuEach() float64 { return micros(s.cpu) / float64(s.operations)
 type summary struct {
 	rate, slowest, fastest float64
 	cpu, p50, p99, p999    float64 // The unit is microseconds.
+	busyRate               float64
 }
 
 // summarize needs at least one sample.
 func summarize(samples []sample) summary {
-	var rates, cpus []float64
+	var rates, cpus, busy []float64
 	all := histogram{}
 	for _, s := range samples {
 		rates, cpus = append(rates, s.rate()), append(cpus, s.cpuEach())
+		busy = append(busy, s.busyRate)
 		for latency, n := range s.latencies {
 			all[latency] += n
 		}
 	}
 	return summary{
-		rate: middle(rates), slowest: slices.Min(rates), fastest: slices.Max(rates), cpu: middle(cpus),
+		rate: middle(rates), slowest: slices.Min(rates), fastest: slices.Max(rates), cpu: middle(cpus), busyRate: middle(busy),
 		p50: micros(all.percentile(500)), p99: micros(all.percentile(990)), p999: micros(all.percentile(999)),
 	}
 }
