@@ -122,6 +122,8 @@ func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Me
 			Memory: v.files, Log: log, Older: older, ServesFor: i.servesFor,
 			Medium: uint64(rec.ID), Epoch: uint64(i.epoch), Version: i.version, Restored: i.restored,
 			UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), // Otherwise a server that is not root could not write to its own mount.
+			// An older successor would not wait for read leases.
+			ReadLeases: func() bool { return v.cat.State().Cluster.Level >= catalog.LevelRules },
 			Space: func() (total, free int64) {
 				if i.quota == nil {
 					return v.capacity(rec.Policy)
@@ -302,6 +304,7 @@ func (o *Handle) restartEngine(ctx context.Context, r restart) (err error) {
 		}
 		if files, ok := i.engine.(*fs.FS); ok {
 			files.AwaitCacheExpiry()
+			files.AwaitReadLeases()
 		}
 		close(i.ended)
 		i.engine, i.ended = nil, make(chan struct{})

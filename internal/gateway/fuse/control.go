@@ -33,6 +33,12 @@ import (
 //	relay: result            of a call
 //	relay: relock            the mirror has lost its locks
 //
+// Any other mount gets read leases if its hello or resume has "leases". Its relay then subtracts the round trip from
+// each timeout. A ticket or a bye with "uncached" says that the kernel uses no lease any more.
+//
+//	server: revoke           a call with a notice for the kernel; none comes after stop
+//	relay: result            of that call
+//
 // A mount that keeps a journal adds these messages:
 //
 //	relay: checkpoint        the server answers in kind, with a ticket
@@ -65,6 +71,7 @@ const (
 	kindPing    = "ping"
 	kindResult  = "result"
 	kindRelock  = "relock"
+	kindRevoke  = "revoke"
 
 	kindCheckpoint = "checkpoint"
 	kindBye        = "bye"
@@ -81,6 +88,9 @@ type controlMessage struct {
 	Errno  unix.Errno  `json:"errno,omitempty"`
 	Notice []byte      `json:"notice,omitempty"`
 	Lock   *mirrorCall `json:"lock,omitempty"`
+
+	Leases   bool `json:"leases,omitempty"`
+	Uncached bool `json:"uncached,omitempty"`
 
 	Dirty       bool              `json:"dirty,omitempty"`
 	Unsupported bool              `json:"unsupported,omitempty"`
@@ -133,7 +143,7 @@ func parseControl(p []byte, header int) (c controlMessage, err error) {
 
 // presentTicket asks the server of a new connection to resume a mount.
 func presentTicket(conn net.Conn, t *ticket) error {
-	request := controlMessage{Kind: kindResume, Ticket: t}.request()
+	request := controlMessage{Kind: kindResume, Ticket: t, Leases: true}.request()
 	if len(request) > maxMessage {
 		return fmt.Errorf("its ticket has %d bytes: %w", len(request), ErrNotResumable)
 	}

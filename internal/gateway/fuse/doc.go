@@ -6,8 +6,8 @@
 // for a second at a time (expiry.go), and what others change (another
 // mount, HTTP) is taken from its caches by a notice, before their call returns. Files
 // are opened and closed without a request: an inode that loses its last name stays
-// until the kernel forgets it. The kernels of all other mounts ask for names and
-// attributes each time, and keep data while the time of their file stays.
+// until the kernel forgets it. The kernels of all other mounts cache the names and
+// attributes that nobody else is changing (readleases.go), and keep data while the time of their file stays.
 //
 // Rights are checked by the kernel (default_permissions), ACLs included. Locks of
 // programs on the mount with the lease are its kernel's own; those of others are taken

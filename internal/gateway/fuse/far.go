@@ -160,7 +160,7 @@ func (m *Mount) relay(conn net.Conn, t *ticket) {
 func (r *relay) leave() {
 	if r.m.journal.active() {
 		defer time.AfterFunc(time.Second, func() { _ = r.conn.Close() }).Stop()
-		_ = r.send(controlMessage{Kind: kindBye}.request()) // else others wait for the grace period
+		_ = r.send(controlMessage{Kind: kindBye, Uncached: r.m.resumable.Load()}.request()) // else others wait for the grace period
 	}
 	_ = r.conn.Close()
 }
@@ -227,12 +227,10 @@ func (r *relay) ask(p []byte) {
 	case !r.sent.add(p):
 		r.reply(p, unix.ENOTCONN, nil)
 	case opcode(p) == opInit: // in one piece: the mount can pause as soon as it can be used
-		_ = r.send(append(slices.Clip(p), controlMessage{Kind: kindHello}.request()...))
+		_ = r.send(append(slices.Clip(p), controlMessage{Kind: kindHello, Leases: true}.request()...))
 		close(r.begun)
 	default:
-		if r.lease {
-			r.trips.begin(p)
-		}
+		r.trips.begin(p)
 		r.m.journal.asked(p)
 		_ = r.send(p) // answer tells
 	}
@@ -360,9 +358,7 @@ func (r *relay) answer() {
 		// The kernel refuses answers to requests that were interrupted, and news of what it
 		// does not know: neither matters.
 		r.sent.remove(requestID(p))
-		if r.lease {
-			r.trips.end(p)
-		}
+		r.trips.end(p)
 		if errno := r.m.journal.answer(r.m.dev, p, nil); errno == unix.ENODEV {
 			return errno
 		}
@@ -443,6 +439,8 @@ func (r *relay) control(p []byte) error {
 		return err
 	case c.Kind == kindStop && !r.stopping.Swap(true):
 		r.helpers.Go(r.stop)
+	case c.Kind == kindRevoke && !r.stopping.Load():
+		r.revoke(c)
 	case c.Kind == kindCheckpoint:
 		r.offer(c)
 	case c.Kind == kindParked:

@@ -213,7 +213,7 @@ func TakeHeld(socket, dir string) (*Paused, error) {
 		closeAll(fds[:2])
 		return nil, fmt.Errorf("take the mount on %s from its holder: %w", dir, err)
 	}
-	return &Paused{dir: dir, minor: s.Minor, dev: fds[0], locks: fds[1], ticket: s.Ticket, until: s.Until, fence: restoreFence(dir, s.Fenced), journal: j, held: true, marker: markPaused(s.Minor)}, nil
+	return &Paused{dir: dir, minor: s.Minor, dev: fds[0], locks: fds[1], ticket: s.Ticket, since: time.Now(), until: s.Until, fence: restoreFence(dir, s.Fenced), journal: j, held: true, marker: markPaused(s.Minor)}, nil
 }
 
 // receivedFiles returns the descriptors in the control data of a message.

@@ -152,6 +152,7 @@ func (m *Mount) link() link {
 	return link{
 		reply:  m.answer,
 		notify: func(message []byte) unix.Errno { return m.dev.write(message, nil) },
+		revoke: func(_ context.Context, message []byte) unix.Errno { return m.dev.write(message, nil) },
 		lock:   mirror.lockFor,
 		pause:  m.pause,
 		fail: func() {
@@ -174,6 +175,7 @@ func (m *Mount) serve(s *responder, waiters [][]byte) {
 	for _, p := range waiters {
 		m.dev.readers.Go(func() { handle(p) })
 	}
+	s.acceptLeases()
 	m.dev.start(handle, 0)
 	s.start()
 	m.startCheckpoints(s.checkpoint)
@@ -231,7 +233,7 @@ func (m *Mount) release(t *ticket, locks int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	defer close(m.released)
-	p := &Paused{minor: m.minor, dev: m.dev.fd, locks: locks, ticket: t, until: time.Now().Add(fs.MaxPause), fence: m.fence, marker: -1, journal: m.journal}
+	p := &Paused{minor: m.minor, dev: m.dev.fd, locks: locks, ticket: t, since: time.Now(), until: time.Now().Add(fs.MaxPause), fence: m.fence, marker: -1, journal: m.journal}
 	if t != nil && m.resumable.Load() {
 		if t.Checkpoint == nil {
 			m.journal.clear(t)
@@ -619,6 +621,7 @@ type raw struct {
 	now     atomic.Pointer[context.Context]
 	notices *notices
 	asks    bool            // it has no lease: the kernel asks before it believes what it has
+	leasing atomic.Bool     // The mount takes read leases.
 	life    context.Context // of the mount
 	waits   context.Context // of requests for locks; a pause ends it
 	files   atomic.Uint64   // the number of the last file that was opened

@@ -23,7 +23,7 @@ func no(t testing.TB, err error) {
 // mounted mounts a new file system, if that can be done here.
 func mounted(t testing.TB) (*fs.FS, *Mount) {
 	t.Helper()
-	return mountedWith(t, newVolume(t), fs.Options{}, Options{Name: "files"})
+	return mountedWith(t, newVolume(t), fs.Options{ReadLeases: always}, Options{Name: "files"})
 }
 
 // newVolume returns one for a mount, which ends with the test.

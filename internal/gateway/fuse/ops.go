@@ -64,7 +64,7 @@ func (r *raw) Lookup(_ <-chan struct{}, h *gofuse.InHeader, name string, out *go
 	}
 	r = r.of(&h.NodeId)
 	defer r.done()
-	dir, since := r.node(h.NodeId), r.heard()
+	dir, since, begun := r.node(h.NodeId), r.heard(), r.leaseClock()
 	a, err := r.c.Lookup(dir, name)
 	if err == nil {
 		r.entry(&a, out)
@@ -72,6 +72,11 @@ func (r *raw) Lookup(_ <-chan struct{}, h *gofuse.InHeader, name string, out *go
 		return status(err)
 	}
 	out.SetEntryTimeout(r.named(dir, name, since))
+	if err == nil && !begun.IsZero() {
+		forName, forAttr := r.c.LeaseEntry(dir, name, &a, begun)
+		out.SetEntryTimeout(forName)
+		out.SetAttrTimeout(forAttr)
+	}
 	return gofuse.OK
 }
 
@@ -94,11 +99,15 @@ func (r *raw) GetAttr(_ <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrO
 	r.awaitMissedPages()
 	r = r.of(&in.NodeId)
 	defer r.done()
+	begun := r.leaseClock()
 	a, err := r.c.Attr(r.node(in.NodeId))
 	if err != nil {
 		return status(err)
 	}
 	out.SetTimeout(r.cacheTimeout())
+	if !begun.IsZero() {
+		out.SetTimeout(r.c.LeaseAttr(&a, begun))
+	}
 	fill(&a, &out.Attr)
 	out.Ino |= r.base
 	return gofuse.OK
@@ -137,7 +146,7 @@ func (r *raw) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrO
 	if err != nil {
 		return status(err)
 	}
-	if r.asks && a.Mode&syscall.S_IFMT == syscall.S_IFREG {
+	if r.asks && a.Mode&syscall.S_IFMT == syscall.S_IFREG && r.c.Diverged() {
 		r.hint(fs.Change{Ino: a.Ino, Data: true}) // it takes the file's time from this answer without a look
 	}
 	out.SetTimeout(r.cacheTimeout())
@@ -231,8 +240,7 @@ func (r *raw) Link(_ <-chan struct{}, in *gofuse.LinkIn, name string, out *gofus
 func (r *raw) Unlink(_ <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
 	r = r.of(&h.NodeId)
 	defer r.done()
-	r.notices.names.take(r.node(h.NodeId), name)
-	return status(r.once(h).Unlink(r.node(h.NodeId), name))
+	return r.removeName(r.node(h.NodeId), name, r.once(h).Unlink)
 }
 
 // Rmdir answers RMDIR.
@@ -242,8 +250,7 @@ func (r *raw) Rmdir(_ <-chan struct{}, h *gofuse.InHeader, name string) gofuse.S
 	}
 	r = r.of(&h.NodeId)
 	defer r.done()
-	r.notices.names.take(r.node(h.NodeId), name)
-	return status(r.once(h).Rmdir(r.node(h.NodeId), name))
+	return r.removeName(r.node(h.NodeId), name, r.once(h).Rmdir)
 }
 
 // Rename answers RENAME and RENAME2.
@@ -256,10 +263,13 @@ func (r *raw) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newName st
 		return gofuse.EXDEV
 	}
 	r.notices.names.take(r.node(in.NodeId), oldName)
-	if in.Flags&unix.RENAME_WHITEOUT != 0 {
-		return status(r.once(&in.InHeader).RenameWhiteout(r.node(in.NodeId), oldName, r.node(in.Newdir), newName, in.Flags&^unix.RENAME_WHITEOUT, in.Uid, in.Gid))
-	}
-	return status(r.once(&in.InHeader).Rename(r.node(in.NodeId), oldName, r.node(in.Newdir), newName, in.Flags))
+	source, target := fs.LeaseKey{Ino: r.node(in.NodeId), Name: oldName}, fs.LeaseKey{Ino: r.node(in.Newdir), Name: newName}
+	return status(r.c.MoveLease(source, target, in.Flags&fs.RenameExchange != 0, func() error {
+		if in.Flags&unix.RENAME_WHITEOUT != 0 {
+			return r.once(&in.InHeader).RenameWhiteout(source.Ino, oldName, target.Ino, newName, in.Flags&^unix.RENAME_WHITEOUT, in.Uid, in.Gid)
+		}
+		return r.once(&in.InHeader).Rename(source.Ino, oldName, target.Ino, newName, in.Flags)
+	}))
 }
 
 // ownerFile marks the numbers of files that were not opened by the relay.
@@ -320,6 +330,9 @@ func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint
 	defer r.done()
 	if appends(in) && (r.asks || r.c.Shared()) {
 		return r.append(in, data)
+	}
+	if in.Flags&syscall.O_DIRECT != 0 && r.asks { // The kernel keeps what it reads during an asynchronous write.
+		r.c.RevokeAllLeases(r.node(in.NodeId))
 	}
 	off, n := int64(in.Offset), 0
 	for _, p := range data {

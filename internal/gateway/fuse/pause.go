@@ -45,6 +45,7 @@ type ticket struct {
 	Waiters  [][]byte       `json:"waiters,omitempty"` // Waiters are the postponed requests.
 	Versions []savedSlot    `json:"versions,omitempty"`
 	Fallback *fs.Checkpoint `json:"fallback,omitempty"` // Fallback serves a primary that does not have the session.
+	Uncached bool           `json:"uncached,omitempty"` // The kernel's read leases have expired.
 
 	// The ticket of a journal has these in the place of Session, Locked, Waiters and Versions.
 	Checkpoint *fs.Checkpoint `json:"checkpoint,omitempty"`
@@ -75,6 +76,7 @@ type Paused struct {
 	dev    int
 	locks  int // locks is the socket from mirror.stash.
 	ticket *ticket
+	since  time.Time // The kernel has got no read lease after this time.
 	until  time.Time
 	fence  *fence
 	held   bool
@@ -253,7 +255,7 @@ func (p *Paused) Resume(f *fs.FS, o Options) (*Mount, error) {
 	o.defaults(p.dir)
 	o.fence = p.fence
 	m := p.mount(o)
-	s, err := newResponder(f, o, m.link(), p.ticket)
+	s, err := newResponder(f, o, m.link(), p.currentTicket())
 	if err == nil {
 		if _, err = s.negotiate(p.ticket.Init); err == nil {
 			err = p.adopt(m, s.recovery)
@@ -277,7 +279,7 @@ func (p *Paused) Resume(f *fs.FS, o Options) (*Mount, error) {
 func (p *Paused) Relay(conn net.Conn, o Options) (*Mount, error) {
 	o.defaults(p.dir)
 	m := p.mount(o)
-	err := presentTicket(conn, p.ticket)
+	err := presentTicket(conn, p.currentTicket())
 	if err == nil {
 		err = p.adopt(m, remoteRecovery{conn})
 	}

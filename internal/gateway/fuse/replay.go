@@ -395,6 +395,6 @@ func (c *remote) recover(p []byte) (err error) {
 		return err
 	}
 	c.responder.start()
-	c.ready.Store(true)
+	c.markReady()
 	return nil
 }

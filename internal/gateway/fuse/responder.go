@@ -45,6 +45,7 @@ func replyError(p []byte) unix.Errno {
 type link struct {
 	reply       func(head, data []byte)
 	notify      func(message []byte) unix.Errno
+	revoke      func(ctx context.Context, message []byte) unix.Errno // revoke is notify that always has the kernel's result.
 	lock        func(ino uint64, who fs.LockHolder, l fs.Lock) error // lock sets a lock in the kernel's lock mirror.
 	pause       func()                                               // pause returns when the mount is paused or has ended.
 	onPostponed func(request []byte)                                 // If set, this is called for each postponed request.
@@ -70,6 +71,7 @@ type responder struct {
 	recovery      *recovery // recovery is nil unless a journal is being replayed.
 
 	checkpointing sync.Mutex
+	revoker       revoker
 
 	mu      sync.Mutex
 	waiters [][]byte // The next responder answers these postponed requests.
@@ -111,6 +113,9 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 		return nil, err
 	} else if t.Checkpoint != nil {
 		s.recovery = &recovery{responder: s, client: client, changed: map[fs.Change]bool{}, modes: map[uint64]uint32{}}
+	}
+	if t != nil && t.Uncached {
+		r.c.ReleaseLeases()
 	}
 	var answers gofuse.RawFileSystem = fenced{r, o.fence}
 	if o.RemoteUser != nil { // A guest's relay applies the fence.
@@ -177,6 +182,7 @@ func (s *responder) start() {
 	}
 	go func() {
 		defer close(stopped)
+		defer s.refuseLeases()
 		if err := r.catchUp(telling); err != nil {
 			s.log.Warn("locks of other mounts not restored; mounting again", "err", err)
 			s.link.fail()
@@ -298,13 +304,13 @@ func (s *responder) park() (*ticket, error) {
 	if r.past != nil && r.past.hasLocks() {
 		return nil, fmt.Errorf("locks in a version cannot be kept: %w", atoll.ErrBusy)
 	}
-	locked := r.c.Locked()
+	locked, uncached := r.c.Locked(), !r.c.HasReadLeases()
 	id, from, err := r.c.ParkRecoverable(r.notices.untold())
 	if err != nil {
 		return nil, err
 	}
 	s.parked = true
-	t := &ticket{Format: ticketFormat, Session: id, Root: r.root, Lease: !r.asks, Init: s.init, Locked: locked, Waiters: s.waiters}
+	t := &ticket{Format: ticketFormat, Session: id, Root: r.root, Lease: !r.asks, Init: s.init, Locked: locked, Waiters: s.waiters, Uncached: uncached}
 	if r.past != nil {
 		t.Versions = r.past.save()
 	}

@@ -42,6 +42,7 @@ type remote struct {
 	responder *responder  // responder is nil before the first message.
 	ready     atomic.Bool // ready means that responder is set and the relay can pause.
 	lease     atomic.Bool
+	leases    bool              // The relay takes read leases. Only deliver uses this.
 	last      bool              // The relay has sent its last request. Only deliver uses this.
 	final     bool              // The mount will not come back. Only deliver uses this.
 	holds     map[uint64]uint64 // A recovery collects lookup counts here. Only deliver uses this.
@@ -192,8 +193,16 @@ func (c *remote) begin(init []byte, t *ticket) error {
 			return err
 		}
 	}
-	c.ready.Store(true)
+	c.markReady()
 	return nil
+}
+
+// markReady lets the mount pause, and get read leases if its relay takes them.
+func (c *remote) markReady() {
+	if c.leases {
+		c.responder.acceptLeases()
+	}
+	c.ready.Store(true)
 }
 
 // refuse tells the relay if an error means that it need not try again.
@@ -210,15 +219,20 @@ func (c *remote) control(p []byte) error {
 	case err != nil:
 		return err
 	case m.Kind == kindResume && c.responder == nil && (c.guard == nil || !m.Ticket.Lease):
+		c.leases = m.Leases
 		return c.begin(m.Ticket.Init, m.Ticket)
 	case m.Kind == kindResume || c.responder == nil:
 		return fmt.Errorf("control message %q of a mount is not allowed here: %w", m.Kind, atoll.ErrInvalid)
 	case m.Kind == kindHello:
-		c.ready.Store(true)
+		c.leases = m.Leases
+		c.markReady()
 	case m.Kind == kindCheckpoint:
 		c.checkpoint(m.Dirty)
 	case m.Kind == kindBye:
 		c.final = true
+		if m.Uncached {
+			c.responder.raw.c.ReleaseLeases()
+		}
 	case m.Kind == kindPause:
 		c.pause()
 	case m.Kind == kindStopped && !c.last:
@@ -265,7 +279,8 @@ func (c *remote) link() link {
 				c.guard.answered(request)
 			}
 		},
-		lock: c.lock,
+		lock:   c.lock,
+		revoke: c.revoke,
 		pause: func() {
 			c.pause()
 			<-c.over
@@ -328,13 +343,19 @@ func (c *remote) call(m controlMessage) unix.Errno {
 }
 
 func (c *remote) beginCall(m controlMessage) <-chan unix.Errno {
-	result := make(chan unix.Errno, 1)
-	c.mu.Lock()
-	c.lastCall++
-	m.Call, c.calls[c.lastCall] = c.lastCall, result
-	c.mu.Unlock()
+	id, result := c.registerCall()
+	m.Call = id
 	_ = c.send(m.reply(), nil) // A failed send closes the connection.
 	return result
+}
+
+// registerCall returns the number of a new call, and the channel for its result.
+func (c *remote) registerCall() (uint64, <-chan unix.Errno) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.lastCall++
+	c.calls[c.lastCall] = make(chan unix.Errno, 1)
+	return c.lastCall, c.calls[c.lastCall]
 }
 
 // lock is mirror.lock at the relay.

@@ -109,6 +109,9 @@ func (c *Client) SetAttr(ctx context.Context, ino uint64, s Set) (Attr, error) {
 	if err := b.commit(); err != nil {
 		return Attr{}, err
 	}
+	if s.Fields&SetMode != 0 && in.rec.flags&flagXattrs != 0 {
+		f.leases.aclChanged(ino)
+	}
 	c.tell(Change{Ino: ino, Data: s.Fields&SetSize != 0, Off: s.Size, Dated: s.Fields&SetMtime != 0})
 	return in.attr(), nil
 }
@@ -320,6 +323,9 @@ func (c *Client) editXattr(ino uint64, name string, change func(in *inode, old [
 	c.mark(b, 0)
 	if err := b.commit(); err != nil {
 		return err
+	}
+	if name == aclAccess || name == aclDefault {
+		f.leases.aclChanged(ino)
 	}
 	c.tell(Change{Ino: ino})
 	return nil

@@ -33,10 +33,7 @@ func raise(v *atomic.Int64, n int64) {
 // GrantCache returns how long the client, which has the lease, may cache an answer that it gets
 // now. That time ends before the primary's own lease does.
 func (c *Client) GrantCache() time.Duration {
-	f, grant := c.f, MaxCacheTime
-	if f.opts.ServesFor != nil {
-		grant = min(grant, f.opts.ServesFor()-cacheMargin)
-	}
+	f, grant := c.f, c.f.cacheTime()
 	if grant <= 0 {
 		return 0
 	}
@@ -44,8 +41,17 @@ func (c *Client) GrantCache() time.Duration {
 	return grant
 }
 
+// cacheTime returns how long any client may cache an answer that it gets now.
+func (f *FS) cacheTime() time.Duration {
+	if f.opts.ServesFor == nil {
+		return MaxCacheTime
+	}
+	return max(min(MaxCacheTime, f.opts.ServesFor()-cacheMargin), 0)
+}
+
 // CacheDropped reports that the client's cache no longer exists, so that no change waits for it.
 func (c *Client) CacheDropped() {
+	c.ReleaseLeases()
 	if c.HasLease() {
 		c.f.grants.current.Store(0)
 	}

@@ -217,6 +217,7 @@ func (f *FS) released(ino uint64) {
 
 // tell notifies the other clients.
 func (c *Client) tell(ch Change) {
+	c.f.leases.changed(c.id, ch)
 	for _, o := range c.f.clients.all() {
 		if o.id != c.id && o.o.Notify != nil {
 			o.o.Notify(ch)

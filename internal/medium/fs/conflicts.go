@@ -64,6 +64,7 @@ func (c *Client) beginOn(inos ...uint64) error {
 		return err
 	}
 	for i := 0; i < len(inos) && err == nil; i++ {
+		c.revokeLeases(LeaseKey{Ino: inos[i]})
 		c.noteChange(inos[i])
 		if err = c.resolveConflicts(inos[i], false); err == nil {
 			err = c.dependOn(inos[i])

@@ -55,13 +55,15 @@
 //	    another's, none has since the crash.
 //	F11 An answered change of a session without the lease is durable, or no other client has
 //	    changed the same inode, or any name, after it.
+//	F12 When a call that changes something returns, every other client's read lease on it has been
+//	    revoked or has expired. No call waits for a lease beyond its expiry.
 //
 // # Locks
 //
 // recoveries.replaying, FS.gate (reading), recoveries.mu, recoveries.conflicts, FS.moves, inodes' tokens and then inodes, both by ascending
 // number, the counts of pages' users (until the batch is committed), then for memory
 // work: the allocator (which also reads the index), the dirty list,
-// a client's holds, a shard of the inode cache.
+// the read leases, a client's holds, a shard of the inode cache.
 //
 // # What it does not do
 //

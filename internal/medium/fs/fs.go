@@ -38,6 +38,8 @@ type Options struct {
 	Restored bool
 	// ServesFor returns what remains of the primary's lease. Nil stands for no limit.
 	ServesFor func() time.Duration
+	// ReadLeases reports whether read leases may be granted. Nil means that no opening grants them.
+	ReadLeases func() bool
 
 	// UID and GID own the root directory of a new file system.
 	UID, GID uint32
@@ -98,6 +100,7 @@ type FS struct {
 
 	recoveries recoveries
 	grants     cacheGrants
+	leases     leaseTable
 
 	ctx    context.Context // ends with Close or Abort; for the goroutines only
 	cancel context.CancelFunc

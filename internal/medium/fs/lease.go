@@ -30,6 +30,7 @@ func (c *Client) settle() {
 	if c == c.f.trash.c {
 		return
 	}
+	c.f.leases.awaitLate(c.id)
 	if l := c.f.clients.lessee.Load(); l != nil && l.id != c.id {
 		c.awaitUnreachableCaches() // The client may resume meanwhile, and then has to catch up.
 		l.recall()

@@ -136,6 +136,11 @@ func (f *FS) loadRecoveries() error {
 	} else if err != ErrNotExist {
 		return err
 	}
+	for _, s := range r.list {
+		if !s.lease {
+			f.inheritLeases(s.id)
+		}
+	}
 	if slices.ContainsFunc(r.list, func(s storedRecovery) bool { return s.lease }) {
 		f.inheritGrants()
 		defer func() {

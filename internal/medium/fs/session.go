@@ -387,6 +387,7 @@ func (f *FS) evict(due func(*Client) bool) {
 // expireSessions ends parked and crashed sessions that are too old, in the way, or too far behind.
 // Those without the lease do not age while their mounts could not have come back.
 func (f *FS) expireSessions(now time.Time) {
+	f.leases.sweep()
 	served := f.sinceOutage(now)
 	if served == 0 {
 		return

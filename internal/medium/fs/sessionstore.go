@@ -336,6 +336,8 @@ func (f *FS) restoreSession(stored storedSession) {
 	if stored.lease {
 		f.inheritGrants()
 		f.clients.lessee.Store(c)
+	} else {
+		f.inheritLeases(c.id)
 	}
 	for _, h := range stored.holds {
 		c.holds[h.ino%64].m[h.ino] = h.count

@@ -199,6 +199,7 @@ func (c *Client) buryDir(parent uint64, name string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+	c.RevokeAllLeases(at)
 	return true, c.rename(parent, name, at, buried(parent, a.Ino, name), move{f: f, empty: true})
 }
 

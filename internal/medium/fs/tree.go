@@ -235,6 +235,7 @@ func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
 		m.Mode |= modeReg
 	}
 	noSpace := c.admitName(len(m.Target))
+	c.revokeLeases(LeaseKey{Ino: parent})
 	if err := c.begin(); err != nil {
 		return Attr{}, err
 	}
@@ -418,6 +419,7 @@ func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
 		return Attr{}, err
 	}
 	noSpace := c.admitName(0)
+	c.revokeLeases(LeaseKey{Ino: parent}, LeaseKey{Ino: ino})
 	if err := c.begin(); err != nil {
 		return Attr{}, err
 	}
@@ -536,6 +538,7 @@ func (c *Client) remove(parent uint64, name string, wantDir bool) error {
 	if len(name) > MaxName {
 		return ErrNameTooLong
 	}
+	c.revokeLeases(c.entryKeys(parent, name, true)...)
 	if err := c.begin(); err != nil {
 		return err
 	}
@@ -688,6 +691,7 @@ func (c *Client) renameLeaving(parent uint64, name string, newParent uint64, new
 func (c *Client) rename(parent uint64, name string, newParent uint64, newName string, m move) error {
 	defer c.settle()
 	f := c.f
+	c.revokeForRename(LeaseKey{parent, name}, LeaseKey{newParent, newName}, &m)
 	if err := c.begin(); err != nil {
 		return err
 	}

@@ -1,0 +1,138 @@
+package fuse
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/retry"
+)
+
+// A mount without the cache lease gets read leases with the answers to LOOKUP and GETATTR, which the kernel orders
+// against notices. Absent names get none, so creating a file never waits for another kernel's directory lock. Data and
+// listings need none: the kernel checks the attributes before it uses them.
+
+// revoker tracks the running revocations of a mount.
+type revoker struct {
+	mu      sync.Mutex
+	stopped bool
+	running sync.WaitGroup
+}
+
+// acceptLeases lets a mount without the cache lease get read leases.
+func (s *responder) acceptLeases() {
+	s.revoker.mu.Lock()
+	defer s.revoker.mu.Unlock()
+	if s.raw.asks && !s.revoker.stopped {
+		s.raw.c.AcceptLeases(s.invalidateLease)
+		s.raw.leasing.Store(true)
+	}
+}
+
+// refuseLeases ends grants and revocations. The remaining leases expire.
+func (s *responder) refuseLeases() {
+	s.revoker.mu.Lock()
+	if !s.revoker.stopped && s.raw.leasing.Load() {
+		s.raw.c.AcceptLeases(nil)
+	}
+	s.revoker.stopped = true
+	s.revoker.mu.Unlock()
+	s.revoker.running.Wait()
+}
+
+// begin counts a revocation, unless they have been stopped.
+func (v *revoker) begin() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if !v.stopped {
+		v.running.Add(1)
+	}
+	return !v.stopped
+}
+
+// invalidateLease is the mount's fs.Invalidator. The kernel also says ENOENT while it has yet to cache an answer, so
+// that is retried for as long as it holds the inode.
+func (s *responder) invalidateLease(ctx context.Context, l fs.ReadLease) bool {
+	if !s.revoker.begin() {
+		return false
+	}
+	defer s.revoker.running.Done()
+	r := s.raw
+	kernel := &notifier{send: func(p []byte) unix.Errno { return s.link.revoke(ctx, p) }}
+	notify := func() gofuse.Status {
+		if l.Name == "" {
+			return kernel.InodeNotify(r.kernelID(l.Ino), -1, 0)
+		}
+		return kernel.EntryNotify(r.kernelID(l.Ino), l.Name)
+	}
+	for backoff := retry.NewBackoff(100*time.Microsecond, 50*time.Millisecond); !r.server.muted.Load(); {
+		st := notify()
+		if st.Ok() && l.Renamed { // The first notice may have hit the name that the rename has replaced.
+			st = notify()
+			return st.Ok() || st == gofuse.ENOENT
+		}
+		if st != gofuse.ENOENT {
+			return st.Ok()
+		}
+		if l.Target != r.root && !r.c.Holding(l.Target) {
+			return true
+		}
+		if retry.Sleep(ctx, backoff.Next()) != nil {
+			break
+		}
+	}
+	return false
+}
+
+// leaseClock returns the time at which a read begins, or zero if its answer cannot get a read lease.
+func (r *raw) leaseClock() time.Time {
+	if !r.leasing.Load() || !isClosed(r.notices.caughtUp) {
+		return time.Time{}
+	}
+	return time.Now()
+}
+
+// removeName runs the removal of a name, which ends its read lease.
+func (r *raw) removeName(dir uint64, name string, remove func(uint64, string) error) gofuse.Status {
+	r.notices.names.take(dir, name)
+	return status(r.c.MoveLease(fs.LeaseKey{Ino: dir, Name: name}, fs.LeaseKey{}, false, func() error { return remove(dir, name) }))
+}
+
+// revoke has the relay give its kernel a notice. Unlike call, it leaves a slow relay its connection.
+func (c *remote) revoke(ctx context.Context, notice []byte) unix.Errno {
+	id, result := c.registerCall()
+	_ = c.send(controlMessage{Kind: kindRevoke, Call: id, Notice: notice}.reply(), nil) // A failed send closes the connection.
+	select {
+	case errno := <-result:
+		return errno
+	case <-c.ended:
+	case <-ctx.Done():
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.calls, id)
+	return unix.ETIMEDOUT
+}
+
+// revoke gives the kernel a notice, which may wait for answers that come behind it.
+func (r *relay) revoke(c controlMessage) {
+	r.news.Add(1)
+	r.helpers.Go(func() {
+		defer r.news.Done()
+		if !isClosed(r.ended) {
+			errno := r.m.dev.write(c.Notice, nil)
+			_ = r.send(controlMessage{Kind: kindResult, Call: c.Call, Errno: errno}.request()) // A failed send closes the connection.
+		}
+	})
+}
+
+// currentTicket returns the ticket, which says whether the mount has outwaited its read leases.
+func (p *Paused) currentTicket() *ticket {
+	t := *p.ticket
+	t.Uncached = t.Uncached || time.Since(p.since) > fs.LeaseSpan
+	return &t
+}

@@ -1,0 +1,182 @@
+package fuse
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/tiertest"
+)
+
+func always() bool { return true }
+
+// countedRelay is a relay's end of a connection, which counts the requests by opcode.
+type countedRelay struct {
+	net.Conn
+	*moving
+	old      bool        // The relay does not ask for read leases, like those of release 0.2.0.
+	silent   atomic.Bool // The results of calls are lost.
+	requests [64]atomic.Int64
+}
+
+func (c *countedRelay) Write(p []byte) (int, error) {
+	if op := opcode(p); int(op) < len(c.requests) {
+		c.requests[op].Add(1)
+	} else if c.silent.Load() && bytes.Contains(p, []byte(kindResult)) {
+		return len(p), nil
+	}
+	if c.old {
+		p = bytes.Replace(p, []byte(`"leases"`), []byte(`"unused"`), 1)
+	}
+	return c.Conn.Write(p)
+}
+
+func (p *primary) mountCounted(t *testing.T, old bool, o Options) *countedRelay {
+	c := &countedRelay{Conn: p.dial(o), moving: &moving{p: p, o: o}, old: old}
+	var err error
+	c.Mount, err = Relay(c, t.TempDir(), o)
+	no(t, err)
+	t.Cleanup(func() {
+		if c.paused != nil {
+			c.paused.Cut()
+		}
+		no(t, c.Abort())
+	})
+	if !c.journal.active() {
+		tiertest.NotApplicable(t, "needs Linux 6.9")
+	}
+	return c
+}
+
+// count returns how many requests reach the primary during work, without STATFS and those that have no answer.
+func (c *countedRelay) count(work func()) (n int64) {
+	for op := range c.requests {
+		c.requests[op].Store(0)
+	}
+	work()
+	for op := range c.requests {
+		if !isForget(uint32(op)) && op != opInterrupt && op != opStatFS {
+			n += c.requests[op].Load()
+		}
+	}
+	return n
+}
+
+// awaitCount repeats work until it needs so few requests. On a busy machine, leases may expire during any one try.
+func (c *countedRelay) awaitCount(t *testing.T, most int64, work func()) {
+	t.Helper()
+	eventually(t, func() error {
+		if n := c.count(work); n > most {
+			return fmt.Errorf("%d requests have reached the primary, want at most %d", n, most)
+		}
+		return nil
+	})
+}
+
+func TestRereadNeedsNoRequests(t *testing.T) {
+	p := newPrimary(t)
+	first := p.mount(false, Options{})
+	shell(t, first.Dir(), "mkdir -p a/b; echo 1 >a/x; echo 2 >a/b/y")
+	for _, o := range []Options{{}, {RemoteUser: &RemoteUser{}}} {
+		m := p.mountCounted(t, false, o)
+		m.awaitCount(t, 0, func() { shell(t, m.Dir(), `test "$(grep -rh . a | sort | xargs)" = "1 2"`) })
+	}
+	old := p.mountCounted(t, true, Options{})
+	for range 4 {
+		if old.count(func() { no(t, unix.Access(old.Dir()+"/a/x", unix.F_OK)) }) == 0 {
+			t.Fatal("a relay that cannot revoke leases has got one")
+		}
+	}
+}
+
+func TestCreateNeedsNoLookupsOfParents(t *testing.T) {
+	m, n := newPrimary(t).mountCounted(t, false, Options{}), 0
+	dir := m.Dir() + "/a/b/c/d"
+	no(t, os.MkdirAll(dir, 0o755))
+	m.awaitCount(t, 5, func() { // They are GETATTR of the directory, LOOKUP, CREATE, GETXATTR and WRITE.
+		n++
+		no(t, putByte(numbered(dir, n), n))
+	})
+}
+
+func TestChangeRevokesReadLeases(t *testing.T) {
+	p := newPrimary(t)
+	reader, writer := p.mountCounted(t, false, Options{}), p.mount(true, Options{})
+	renamed := counter{"renamed", func(d string, n int) error { // The reader's own rename takes the lease along.
+		own := reader.Dir() + "/renamed"
+		if n == 0 {
+			return nil
+		}
+		return errors.Join(unix.Rename(own+"/x", own+"/y"), putByte(d+"/new", n), unix.Rename(d+"/new", d+"/y"), os.Symlink("y", d+"/x"))
+	}, firstByte}
+	for _, c := range append([]counter{renamed}, counters...) {
+		dir := reader.Dir() + "/" + c.name
+		no(t, errors.Join(os.Mkdir(dir, 0o755), putByte(dir+"/x", 0), c.set(dir, 0)))
+		reader.awaitCount(t, 2, func() { // Absent names are never cached.
+			_, err := c.get(dir, 0)
+			no(t, err)
+		})
+		no(t, c.set(writer.Dir()+"/"+c.name, 1))
+		if got, err := c.get(dir, 1); got != 1 || err != nil {
+			t.Errorf("%s: read %d (%v) after the other mount has written 1", c.name, got, err)
+		}
+	}
+}
+
+func TestChangeOutwaitsReadLease(t *testing.T) {
+	tiertest.Extended(t)
+	for name, fault := range map[string]func(*countedRelay){
+		"silent":    func(m *countedRelay) { m.silent.Store(true) },
+		"paused":    func(m *countedRelay) { m.pause() },
+		"restarted": func(m *countedRelay) { m.p.restart(); m.pause() },
+		"cut":       func(m *countedRelay) { no(m.p.t, m.Cut()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPrimary(t)
+			m, begun := p.mountCounted(t, false, Options{}), time.Now()
+			no(t, putByte(m.Dir()+"/x", 0))
+			stat := func() error { return unix.Stat(m.Dir()+"/x", new(unix.Stat_t)) }
+			m.awaitCount(t, 0, func() { no(t, stat()) })
+			fault(m)
+			c := p.f.Attach(fs.ClientOptions{})
+			defer c.Close()
+			no(t, c.Unlink(fs.Root, "x"))
+			if took := time.Since(begun); took < fs.MaxCacheTime {
+				t.Errorf("the change has returned %v after the grant, before the lease has expired", took)
+			}
+			if name == "silent" && stat() != unix.ENOENT {
+				t.Error("a slow mount does not show the change")
+			}
+		})
+	}
+}
+
+// Each kernel holds the directory's lock while it waits for the other to drop a name.
+func TestCrossedRevocations(t *testing.T) {
+	tiertest.Extended(t)
+	p := newPrimary(t)
+	dirs := []string{p.mount(false, Options{}).Dir()}
+	shell(t, dirs[0], "touch 0 1 2 3")
+	for _, remote := range []bool{true, true, false} {
+		dirs = append(dirs, p.mount(remote, Options{}).Dir())
+	}
+	wantAll := func(want error) {
+		onEach(t, dirs, len(dirs), func(dir string, _, n int) error {
+			if err := unix.Access(numbered(dir, n), unix.F_OK); err != want {
+				return fmt.Errorf("%s: %v, want %v", numbered(dir, n), err, want)
+			}
+			return nil
+		})
+	}
+	wantAll(nil)
+	onEach(t, dirs, 1, func(dir string, mount, _ int) error { return unix.Unlink(numbered(dir, mount)) })
+	wantAll(unix.ENOENT)
+}

@@ -1,0 +1,318 @@
+package fs
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A read lease lets a mount without the cache lease cache one name, or one inode's attributes, for MaxCacheTime at
+// most. This file grants read leases, and revocation.go ends them before a change (F12).
+
+const (
+	// LeaseSpan is the longest time for which a lease can delay a change.
+	LeaseSpan = MaxCacheTime + cacheMargin
+	// leaseQuiet is how long a change keeps other clients from leasing the inode. It exceeds LeaseSpan plus
+	// MaxCacheTime, so the record of a revoked lease is never renewed.
+	leaseQuiet = 3 * time.Second
+	// leasePenalty is how long a client gets no leases after it has let a revocation run into the expiry.
+	leasePenalty = 10 * time.Second
+	// maxLeases bounds a file system's leases, and also its recently changed inodes. Beyond it nothing is granted.
+	maxLeases = 1 << 15
+)
+
+// LeaseKey is what a read lease covers: a name in the directory Ino, or without a name the attributes of Ino.
+type LeaseKey struct {
+	Ino  uint64
+	Name string
+}
+
+// ReadLease describes a lease that is being revoked.
+type ReadLease struct {
+	LeaseKey
+	// Target is the inode that the client must hold in order to use the lease.
+	Target uint64
+	// Renamed says that the name has its lease from the client's own rename, which may still be running.
+	Renamed bool
+}
+
+// Invalidator removes what a lease covers from a client's cache, and reports whether it has. ctx ends with the lease.
+type Invalidator func(ctx context.Context, l ReadLease) bool
+
+// readLease is the record of a lease. It stays for MaxCacheTime after the expiry.
+type readLease struct {
+	ReadLease
+	expires  time.Time
+	ended    <-chan struct{} // ended is nil until a revocation begins.
+	end      func()          // end closes ended.
+	outdated bool            // Another client has changed the data or the listing since the grant.
+}
+
+// leaseHolder has the leases of one client, and outlives it until they have expired.
+type leaseHolder struct {
+	leases     map[LeaseKey]*readLease
+	invalidate Invalidator // invalidate is nil while the client cannot be reached.
+	inherited  time.Time   // Until then the client may have any lease from an earlier opening.
+	barred     time.Time   // Until then the client gets no lease.
+	moving     int         // moving counts the client's running renames and removals.
+	moved      time.Time   // moved is when the last of these ended.
+}
+
+// lastChange says who has changed an inode recently.
+type lastChange struct {
+	by           uint64
+	at, byOthers time.Time
+}
+
+// leaseTable has the read leases of a file system.
+type leaseTable struct {
+	used atomic.Bool // used says that holders is not empty.
+
+	mu       sync.Mutex // mu guards the fields below and all that they point to. It is held for memory work only.
+	holders  map[uint64]*leaseHolder
+	count    int
+	changes  map[uint64]lastChange
+	overflow time.Time // A change at this time is missing from changes.
+	late     []lateRevocation
+}
+
+// holder returns a client's record, which it adds if necessary.
+func (t *leaseTable) holder(id uint64) *leaseHolder {
+	if t.holders == nil {
+		t.holders, t.changes = map[uint64]*leaseHolder{}, map[uint64]lastChange{}
+	}
+	if t.holders[id] == nil {
+		t.holders[id] = &leaseHolder{leases: map[LeaseKey]*readLease{}}
+		t.used.Store(true)
+	}
+	return t.holders[id]
+}
+
+// AcceptLeases lets the client get read leases, until it is called with nil.
+func (c *Client) AcceptLeases(invalidate Invalidator) {
+	if c.f.opts.ReadLeases == nil || c.f.opts.ReadOnly {
+		return
+	}
+	t := &c.f.leases
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.holder(c.id).invalidate = invalidate
+}
+
+// leaseTime returns the length of a lease that begins now. The next opening must find the session in the index, or it
+// would not wait for the lease.
+func (c *Client) leaseTime() time.Duration {
+	if o := &c.f.opts; o.ReadLeases == nil || !o.ReadLeases() || o.Epoch != 0 && !c.Recoverable() {
+		return 0
+	}
+	return c.f.cacheTime()
+}
+
+// leasable excludes set-ID files, whose mode a client's own write changes unknown to its kernel.
+func leasable(a *Attr) bool { return a.IsDir() || a.Mode&SetIDBits == 0 }
+
+// LeaseEntry returns how long the client may cache the name and the attributes from a Lookup that began at since.
+func (c *Client) LeaseEntry(dir uint64, name string, a *Attr, since time.Time) (forName, forAttr time.Duration) {
+	t, d := &c.f.leases, c.leaseTime()
+	if d == 0 || !leasable(a) || name == "." || name == ".." {
+		return 0, 0
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h, expires := t.eligible(c.id, a.Ino, since), time.Now().Add(d+cacheMargin)
+	if h == nil {
+		return 0, 0
+	}
+	t.grant(h, ReadLease{LeaseKey: LeaseKey{Ino: a.Ino}, Target: a.Ino}, expires)
+	if t.eligible(c.id, dir, since) == nil || h.moving > 0 || h.moved.After(since) {
+		return 0, d
+	}
+	t.grant(h, ReadLease{LeaseKey: LeaseKey{dir, name}, Target: a.Ino}, expires)
+	return d, d
+}
+
+// LeaseAttr returns how long the client may cache the result of an Attr that began at since.
+//
+// A kernel discards an answer that a revocation overtakes, and reads its cached pages anyway. So an answer that may
+// have news of other clients' changes gets no lease; the next one does. Nor does an inode that may have an ACL, which a
+// kernel refreshes with a lookup but not with this answer.
+func (c *Client) LeaseAttr(a *Attr, since time.Time) time.Duration {
+	t, d := &c.f.leases, c.leaseTime()
+	if d == 0 || !leasable(a) || c.f.mayHaveACL(a.Ino) {
+		return 0
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h, key, now := t.eligible(c.id, a.Ino, since), LeaseKey{Ino: a.Ino}, time.Now()
+	if h == nil {
+		return 0
+	}
+	expires := now.Add(d + cacheMargin)
+	if l := h.leases[key]; l == nil || l.obsolete(now) {
+		d, expires = 0, now
+	}
+	t.grant(h, ReadLease{LeaseKey: key, Target: a.Ino}, expires)
+	return d
+}
+
+func (f *FS) mayHaveACL(ino uint64) bool {
+	if f.enter() != nil {
+		return true
+	}
+	defer f.exit()
+	in, err := f.get(ino)
+	if err != nil {
+		return true
+	}
+	in.mu.Lock()
+	defer f.release(in)
+	return in.rec.flags&flagXattrs != 0
+}
+
+// eligible returns a client's record if it may lease what it began to read of an inode at since, or else nil.
+func (t *leaseTable) eligible(id, ino uint64, since time.Time) *leaseHolder {
+	h, last := t.holders[id], t.changes[ino]
+	if last.by == id {
+		last.at = last.byOthers
+	}
+	if h == nil || h.invalidate == nil || since.Before(h.barred) || t.count >= maxLeases {
+		return nil
+	}
+	if time.Since(since) > MaxCacheTime { // A sweep may have removed a change that followed the read.
+		return nil
+	}
+	if quiet := since.Add(-leaseQuiet); last.at.After(quiet) || t.overflow.After(quiet) {
+		return nil
+	}
+	return h
+}
+
+// grant records a lease, without shortening an earlier one of the same key.
+func (t *leaseTable) grant(h *leaseHolder, l ReadLease, expires time.Time) {
+	if old := h.leases[l.LeaseKey]; old == nil {
+		t.count++
+	} else if old.expires.After(expires) {
+		expires = old.expires
+	}
+	h.leases[l.LeaseKey] = &readLease{ReadLease: l, expires: expires}
+}
+
+// remove ends a lease that the client no longer uses.
+func (t *leaseTable) remove(h *leaseHolder, key LeaseKey) {
+	if l := h.leases[key]; l != nil {
+		if l.end != nil {
+			l.end()
+		}
+		delete(h.leases, key)
+		t.count--
+	}
+}
+
+// live reports whether the client may still use a lease, which may be nil.
+func (l *readLease) live() bool {
+	if l == nil {
+		return false
+	}
+	select {
+	case <-l.ended:
+		return false
+	default:
+		return time.Now().Before(l.expires)
+	}
+}
+
+func (l *readLease) obsolete(now time.Time) bool { return now.Sub(l.expires) > MaxCacheTime }
+
+// MoveLease runs the client's own rename, or its removal of from if to is zero. A kernel moves a cached name with its
+// timeout, so the lease has to follow.
+func (c *Client) MoveLease(from, to LeaseKey, exchange bool, change func() error) error {
+	t := &c.f.leases
+	t.mu.Lock()
+	h := t.holders[c.id]
+	if h == nil {
+		t.mu.Unlock()
+		return change()
+	}
+	h.moving++
+	source, target := h.leases[from], h.leases[to]
+	if source.live() && to.Name != "" {
+		t.grant(h, ReadLease{to, source.Target, true}, source.expires)
+	}
+	if target.live() && exchange {
+		t.grant(h, ReadLease{from, target.Target, true}, target.expires)
+	}
+	t.mu.Unlock()
+	err := change()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h.moving, h.moved = h.moving-1, time.Now()
+	if err == nil && !exchange {
+		t.remove(h, from)
+	}
+	return err
+}
+
+// HasReadLeases reports whether the client may still be using a read lease.
+func (c *Client) HasReadLeases() bool {
+	t := &c.f.leases
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.holders[c.id]
+	return h != nil && time.Now().Before(h.expires())
+}
+
+// expires returns when the last of the holder's leases ends.
+func (h *leaseHolder) expires() time.Time {
+	last := h.inherited
+	for _, l := range h.leases {
+		if l.expires.After(last) && l.live() {
+			last = l.expires
+		}
+	}
+	return last
+}
+
+// ReleaseLeases reports that the client uses none of its read leases, so that no change waits for them.
+func (c *Client) ReleaseLeases() {
+	t := &c.f.leases
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if h := t.holders[c.id]; h != nil {
+		h.inherited = time.Time{}
+		for key := range h.leases {
+			t.remove(h, key)
+		}
+	}
+}
+
+// inheritLeases accounts for the leases that a stored session may have got just before this opening.
+func (f *FS) inheritLeases(id uint64) {
+	if f.opts.ReadLeases != nil {
+		f.leases.mu.Lock()
+		defer f.leases.mu.Unlock()
+		f.leases.holder(id).inherited = f.opened.Add(LeaseSpan)
+	}
+}
+
+// sweep removes the records that no longer matter.
+func (t *leaseTable) sweep() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	maps.DeleteFunc(t.changes, func(_ uint64, c lastChange) bool { return now.Sub(c.at) > leaseQuiet })
+	t.late = slices.DeleteFunc(t.late, func(r lateRevocation) bool { return !r.lease.live() })
+	for id, h := range t.holders {
+		for key, l := range h.leases {
+			if l.obsolete(now) {
+				t.remove(h, key)
+			}
+		}
+		if h.invalidate == nil && len(h.leases) == 0 && now.After(h.inherited) && now.After(h.barred) {
+			delete(t.holders, id)
+		}
+	}
+	t.used.Store(len(t.holders) > 0)
+}

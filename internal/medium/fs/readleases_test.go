@@ -1,0 +1,103 @@
+package fs
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// leasing is a lease table with two clients, and no storage.
+type leasing struct {
+	reader, writer *Client
+	file           Attr
+	revoked        int
+	silent         bool
+}
+
+func newLeasing() *leasing {
+	f := &FS{opened: time.Now(), opts: Options{ReadLeases: func() bool { return true }}}
+	l := &leasing{reader: f.Attach(ClientOptions{}), writer: f.Attach(ClientOptions{}), file: Attr{Ino: 2}}
+	l.reader.AcceptLeases(func(context.Context, ReadLease) bool {
+		l.revoked++
+		return !l.silent
+	})
+	return l
+}
+
+func (l *leasing) wantLease(t *testing.T, want time.Duration) {
+	t.Helper()
+	if name, attr := l.reader.LeaseEntry(Root, "a", &l.file, time.Now()); name != want || attr != want {
+		t.Fatalf("the name is leased for %v and the attributes for %v, want %v", name, attr, want)
+	}
+}
+
+func (l *leasing) wantWait(t *testing.T, c *Client, want time.Duration) {
+	t.Helper()
+	begun := time.Now()
+	c.revokeLeases(LeaseKey{Ino: l.file.Ino})
+	synctest.Wait()
+	if got := time.Since(begun); got != want {
+		t.Fatalf("a change has waited for %v, want %v", got, want)
+	}
+}
+
+func TestBusyFileIsRevokedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLeasing()
+		l.wantWait(t, l.reader, 0)
+		l.wantLease(t, MaxCacheTime)
+		for range 10 {
+			l.wantWait(t, l.writer, 0)
+			l.wantWait(t, l.reader, 0)
+			time.Sleep(time.Second)
+			l.wantLease(t, 0)
+		}
+		if l.revoked != 1 {
+			t.Errorf("%d revocations, want 1", l.revoked)
+		}
+		time.Sleep(leaseQuiet)
+		table := &l.reader.f.leases
+		if table.sweep(); table.count != 0 || len(table.changes) != 0 {
+			t.Errorf("%d leases and %d changes are left", table.count, len(table.changes))
+		}
+		l.wantLease(t, MaxCacheTime)
+	})
+}
+
+func TestSilentHolderCostsOneLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLeasing()
+		l.silent = true
+		l.wantLease(t, MaxCacheTime)
+		l.wantWait(t, l.writer, LeaseSpan)
+		l.file.Ino++
+		l.wantLease(t, 0)
+		l.wantWait(t, l.writer, 0)
+		time.Sleep(leasePenalty)
+		l.wantLease(t, MaxCacheTime)
+	})
+}
+
+func TestInheritedLeases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLeasing()
+		l.reader.f.inheritLeases(l.reader.id)
+		l.wantWait(t, l.reader, 0)
+		l.reader.ReleaseLeases()
+		l.wantWait(t, l.writer, 0)
+		l.reader.f.inheritLeases(l.reader.id)
+		l.wantWait(t, l.writer, LeaseSpan)
+	})
+}
+
+func TestReadLeaseNeedsPrimaryAndLevel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLeasing()
+		o := &l.reader.f.opts
+		o.ServesFor = func() time.Duration { return 2 * cacheMargin }
+		l.wantLease(t, cacheMargin)
+		o.ReadLeases = func() bool { return false }
+		l.wantLease(t, 0)
+	})
+}
