@@ -24,7 +24,7 @@ const (
 	writePause = time.Second
 )
 
-var registerMedia = []string{registerVolume, registerDatabase, registerFiles}
+var registerMedia = []string{registerVolume, registerDatabase, registerFiles, registerQuiet}
 
 // Registers are one block, one key and one file, each with a writer and a reader at every server.
 // The file also has a reader on the mount with the cache lease. Readers never write, because a
@@ -32,6 +32,7 @@ var registerMedia = []string{registerVolume, registerDatabase, registerFiles}
 type Registers struct {
 	c       *Cluster
 	primary *Server // primary had the media and the mount when the round began.
+	leasing *Server // leasing has the mount of the quiet register.
 	round   int     // round picks the block, key and file, so that late writes cannot reach the next round.
 	base    time.Time
 	stamps  atomic.Uint64
@@ -49,7 +50,7 @@ type Registers struct {
 type registerClient struct {
 	name    string
 	medium  string
-	at      *Server // at is nil for the mount and for a single write.
+	at      *Server // at is nil for the mounts, the quiet register and a single write.
 	writer  bool
 	ops     []op // ops omits the reads that failed.
 	lastErr error
@@ -63,12 +64,13 @@ func NewRegisters(ctx context.Context, c *Cluster) (*Registers, error) {
 		{"volume", "create", registerVolume, "16M", "--cache", "writethrough"},
 		{"db", "create", registerDatabase},
 		{"fs", "create", registerFiles},
+		{"fs", "create", registerQuiet},
 	} {
 		if _, err := c.Servers[0].Atoll(ctx, args...); err != nil {
 			return nil, err
 		}
 	}
-	return r, os.Mkdir(r.mountPoint(), 0o700)
+	return r, errors.Join(os.Mkdir(r.mountPoint(), 0o700), os.Mkdir(r.leasingMountPoint(), 0o700))
 }
 
 func (r *Registers) mountPoint() string { return r.c.World.path("caching-mount") }
@@ -96,6 +98,9 @@ func (r *Registers) Start(ctx context.Context, primary *Server) error {
 			return err
 		}
 	}
+	if err := r.unmountQuiet(ctx); err != nil {
+		return err
+	}
 	if err := primary.acquire(ctx, registerMedia...); err != nil {
 		return err
 	}
@@ -112,8 +117,11 @@ func (r *Registers) Start(ctx context.Context, primary *Server) error {
 		r.add(c)
 		r.wg.Go(func() { r.work(ctx, c, conn) })
 	}
+	if err := r.startQuiet(ctx, start); err != nil {
+		return err
+	}
 	for _, s := range r.c.Servers {
-		for _, medium := range registerMedia {
+		for _, medium := range []string{registerVolume, registerDatabase, registerFiles} {
 			start(&registerClient{name: "the reader at " + s.Name, medium: medium, at: s}, r.conn(medium, s))
 			start(&registerClient{name: "the writer at " + s.Name, medium: medium, at: s, writer: true}, r.conn(medium, s))
 		}
@@ -152,6 +160,9 @@ func (r *Registers) work(ctx context.Context, c *registerClient, conn registerCo
 		}
 		if rest = readPause; err != nil || c.writer {
 			rest = writePause
+		}
+		if c.writer && c.medium == registerQuiet {
+			rest = quietPause
 		}
 	}
 }

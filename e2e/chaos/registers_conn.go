@@ -42,7 +42,7 @@ func (r *Registers) conn(medium string, s *Server) registerConn {
 	case registerDatabase:
 		return &keyConn{pool: redisConn{at: s}, key: strconv.Itoa(r.round)}
 	}
-	return &fileConn{at: s, name: strconv.Itoa(r.round)}
+	return &fileConn{at: s, medium: medium, name: strconv.Itoa(r.round)}
 }
 
 // blockConn reaches a block over NBD.
@@ -126,6 +126,7 @@ func (k *keyConn) disconnect() {
 // fileConn reaches a file over HTTP.
 type fileConn struct {
 	at     *Server
+	medium string
 	name   string
 	client *sdk.Client
 }
@@ -141,7 +142,7 @@ func (f *fileConn) read(ctx context.Context) ([]byte, error) {
 	if err := f.connect(ctx); err != nil {
 		return nil, err
 	}
-	value, err := f.client.Files(ctx, registerFiles).ReadFile(f.name)
+	value, err := f.client.Files(ctx, f.medium).ReadFile(f.name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, wrongf("the file is gone: %v", err)
 	}
@@ -152,7 +153,7 @@ func (f *fileConn) write(ctx context.Context, value []byte) error {
 	if err := f.connect(ctx); err != nil {
 		return err
 	}
-	return f.client.Files(ctx, registerFiles).WriteFile(f.name, value, 0o644)
+	return f.client.Files(ctx, f.medium).WriteFile(f.name, value, 0o644)
 }
 
 func (f *fileConn) disconnect() {

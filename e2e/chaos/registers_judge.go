@@ -54,7 +54,7 @@ func (r *Registers) judge(medium string, all []op) error {
 		return fmt.Errorf("%s: %w", medium, err)
 	}
 	model := register
-	if medium == registerFiles {
+	if medium == registerFiles || medium == registerQuiet {
 		model = fileRegister
 	}
 	read := map[uint64]bool{}
