@@ -13,25 +13,25 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 )
 
 var mountGoals = []rowGoal{rateGoal("one", 0.8)}
 
-// mountRows do a fixed amount of work, and ignore -seconds.
+// mountRows do a fixed amount of work, and ignore -seconds, except for reading a tree again.
 var mountRows = []workload{
-	{name: "untar", pattern: "untar", goals: mountGoals},
+	{name: "untar", pattern: "untar", goals: []rowGoal{rateGoal("cephfs", 0), mountGoals[0]}},
+	{name: "read a tree again", pattern: "reread", goals: []rowGoal{rateGoal("three", 0), rateGoal("cephfs", 0)}},
 	{name: "create and fsync", pattern: "create", depth: 8, goals: mountGoals},
 	{name: "write a large file", pattern: "write", blockSize: piece, depth: 4, goals: mountGoals},
 	{name: "read a large file", pattern: "read", blockSize: piece, depth: 4, goals: mountGoals},
 }
 
-// mount measures a file system that is mounted at its primary, on three servers and in one process.
+// mount measures a file system that is mounted at its primary, at another server or by a client, beside CephFS.
 func (b *versionsBench) mount(ctx context.Context) error {
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
 		return fmt.Errorf("%w: it needs root and /dev/fuse", errSkipped)
 	}
-	if err := installed("fio", "tar", "go"); err != nil {
+	if err := installed("fio", "tar", "grep", "go"); err != nil {
 		return err
 	}
 	r := b.newComparison("mount", mountRows)
@@ -41,10 +41,19 @@ func (b *versionsBench) mount(ctx context.Context) error {
 	}
 	var targets []target
 	for _, v := range r.binaries() {
-		targets = append(targets, r.mountTarget("three"+v.suffix, v.layout(3, "--memory", r.serverMemory), archive),
-			r.mountTarget("one"+v.suffix, v.layout(1, "--memory", r.serverMemory), archive))
+		three := v.layout(3, "--memory", r.serverMemory)
+		targets = append(targets, r.mountTarget("three"+v.suffix, three, archive, atPrimary),
+			r.mountTarget("one"+v.suffix, v.layout(1, "--memory", r.serverMemory), archive, atPrimary),
+			treeRowsOnly(r.mountTarget("gateway"+v.suffix, three, archive, atPrimary, atGateway)),
+			treeRowsOnly(r.mountTarget("client"+v.suffix, three, archive, atClient)))
 	}
-	return r.measureAll(ctx, targets)
+	return r.measureAll(ctx, append(targets, treeRowsOnly(r.cephFSTarget(archive))))
+}
+
+// treeRowsOnly limits a target to the rows that unpack or read the tree of sources.
+func treeRowsOnly(t target) target {
+	t.takes = func(row workload) bool { return row.pattern == "untar" || row.pattern == "reread" }
+	return t
 }
 
 // packSources makes an archive of the sources of Go's compiler.
@@ -67,31 +76,28 @@ type mountPoint struct {
 	hasLarge     bool
 }
 
-func (r *comparison) mountTarget(name string, l layout, archive string) target {
+func (r *comparison) newMountPoint(dir, archive string, pids []int) *mountPoint {
+	return &mountPoint{dir: dir, archive: archive, smallFiles: int(4000 / r.scale), largeSize: r.size, pids: pids}
+}
+
+// mountTarget measures the last of the mounts at the places.
+func (r *comparison) mountTarget(name string, l layout, archive string, places ...mountPlace) target {
 	return target{name: name, atoll: true, space: clusterSpace(3 * r.size), start: func(ctx context.Context) (measureFunc, error) {
 		d, err := r.keep(ctx, l)
 		if err != nil {
 			return nil, err
 		}
-		m := &mountPoint{dir: filepath.Join(d.dir, "mount"), archive: archive, smallFiles: int(4000 / r.scale), largeSize: r.size, pids: d.pids()}
-		if err := errors.Join(os.Mkdir(m.dir, 0o700), d.primary().run(ctx, "fs", "create", "files")); err != nil {
-			return nil, err
-		}
-		r.add(func() error {
-			// Kill the server first, so that it cannot finish a mount that was interrupted.
-			killErr := d.primary().kill()
-			if err := unix.Unmount(m.dir, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
-				return fmt.Errorf("unmount %s: %w", m.dir, err)
-			}
-			return killErr
-		})
+		m, err := r.mountNew(ctx, d, "files", archive, places...)
 		return func(ctx context.Context, row workload, during time.Duration) (sample, error) {
 			return r.onMedium(ctx, d, "files", name, row, during, m.measure)
-		}, d.primary().run(ctx, "mount", "files", m.dir)
+		}, err
 	}}
 }
 
-func (m *mountPoint) measure(ctx context.Context, row workload, _ time.Duration) (s sample, err error) {
+func (m *mountPoint) measure(ctx context.Context, row workload, during time.Duration) (s sample, err error) {
+	if row.pattern == "reread" {
+		return m.reread(ctx, during)
+	}
 	if row.blockSize == piece {
 		return m.largeFile(ctx, row)
 	}

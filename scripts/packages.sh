@@ -7,7 +7,7 @@ want=(iproute2 nftables nbdkit libnbd-bin python3-libnbd nbd-client fio qemu-uti
   qemu-system-x86 busybox-static linux-image-cloud-amd64 gcc libc6-dev curl xz-utils zstd bzip2
   git rsync sqlite3 postgresql chromium-headless-shell ceph-mon ceph-osd ceph-common redis-server redis-tools
   python3-redis nodejs node-redis litmus cadaver)
-[ -z "${ATOLL_LONG:-}" ] || want+=(radosgw restic)
+[ -z "${ATOLL_LONG:-}" ] || want+=(radosgw restic ceph-mds ceph-fuse)
 
 # from_conda installs a version of a program that Debian lacks, into the user's cache.
 # A third argument names its package, if that has another name.
