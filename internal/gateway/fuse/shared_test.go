@@ -19,6 +19,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // pair is two mounts without the lease. The second is a plain user's.
@@ -26,6 +27,10 @@ type pair [2]*crashing
 
 func newPair(t *testing.T) pair {
 	p := newPrimary(t)
+	if !tiertest.FullSize() { // With read leases, each of the many crashes waits for their expiry.
+		p.leases = nil
+		p.restart()
+	}
 	return pair{p.mountCrashing(t, false, Options{}), p.mountCrashing(t, false, Options{RemoteUser: &RemoteUser{}, Owner: "alice"})}
 }
 
