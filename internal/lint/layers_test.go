@@ -35,6 +35,7 @@ var layers = map[string]int{
 
 	"internal/discovery": 2,
 	"internal/diskimage": 2,
+	"internal/failover":  2,
 	"internal/rbdstream": 2,
 	"internal/rdb":       2,
 	"internal/replay":    2,

@@ -1,0 +1,115 @@
+package failover
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// ClusterHeader carries the cluster's ID in an answer to /healthz.
+const ClusterHeader = "Atoll-Cluster"
+
+const (
+	// freshFor is how long a probe's answer is trusted.
+	freshFor = time.Second
+	// headStart is how long one server's probe runs before the next server's begins.
+	headStart = 500 * time.Millisecond
+	// probeTimeout bounds a probe, and maxProbeBytes its answer.
+	probeTimeout  = 10 * time.Second
+	maxProbeBytes = 64 << 10
+)
+
+var errOtherCluster = errors.New("it is not a server of this cluster")
+
+// report is the outcome of a probe.
+type report struct {
+	server  Address
+	healthy bool
+	err     error
+}
+
+// probe asks a server whether it can serve. A server of another cluster yields an error.
+func (t *Transport) probe(ctx context.Context, a Address) report {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	health, _, err := t.fetch(ctx, a, http.MethodGet, "/healthz", "")
+	if err != nil {
+		return report{server: a, err: err}
+	}
+	id := health.Header.Get(ClusterHeader)
+	if id == "" { // Releases up to 0.2.0 tell it only in this call.
+		_, text, err := t.fetch(ctx, a, http.MethodPost, "/curve/v1/clusterid", "{}")
+		if err != nil {
+			return report{server: a, err: err}
+		}
+		var answer struct{ Cluster string }
+		_ = json.Unmarshal(text, &answer) // After an error, the ID is unknown.
+		id = answer.Cluster
+	}
+	behindProxy := id == "" && (a == t.o.Servers[0] || a.usesTLS() && slices.Contains(t.o.Servers, a))
+	if !behindProxy && !t.o.Memory.adopt(id) {
+		return report{server: a, err: errOtherCluster}
+	}
+	return report{server: a, healthy: health.StatusCode < http.StatusInternalServerError}
+}
+
+// fetch makes a request without a credential, and returns its closed response and its body.
+func (t *Transport) fetch(ctx context.Context, a Address, method, path, body string) (*http.Response, []byte, error) {
+	req, err := http.NewRequestWithContext(ctx, method, a.URL+path, strings.NewReader(body))
+	if err != nil {
+		return nil, nil, err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	resp, err := t.direct[a.Socket].RoundTrip(req)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxProbeBytes))
+	return resp, text, err
+}
+
+// find returns the first server to prove healthy. Failing that, it returns the first that has answered at all, which
+// can say what is wrong with the cluster.
+func (t *Transport) find(caller context.Context, list []Address) report {
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	ctx, cancel := context.WithCancel(context.Background()) // The caller's context may trace its own request.
+	defer cancel()
+	defer context.AfterFunc(caller, cancel)()
+	reports := make(chan report, len(list))
+	var unhealthy []report
+	var failures []string
+	for next := 0; len(unhealthy)+len(failures) < len(list); next++ {
+		if next < len(list) {
+			a := list[next]
+			probes.Go(func() { reports <- t.probe(ctx, a) })
+		}
+		select {
+		case r := <-reports:
+			switch {
+			case r.healthy:
+				return r
+			case r.err != nil:
+				failures = append(failures, fmt.Sprintf("%v: %v", r.server, r.err))
+			default:
+				unhealthy = append(unhealthy, r)
+			}
+		case <-time.After(headStart):
+			if next >= len(list)-1 && len(unhealthy) > 0 {
+				return unhealthy[0]
+			}
+		}
+	}
+	if len(unhealthy) > 0 {
+		return unhealthy[0]
+	}
+	return report{err: fmt.Errorf("no server answers (%s)", strings.Join(failures, "; "))}
+}
