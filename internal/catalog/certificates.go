@@ -20,6 +20,8 @@ type Certificate struct {
 	// ready for, by their hashes.
 	By    string `json:"by,omitempty"`
 	Knows string `json:"knows,omitempty"`
+	// TokenHash lets the other servers accept root's token of this server. Older releases drop it.
+	TokenHash string `json:"tokenHash,omitempty"`
 	// Revoked: what was issued until then is void. A server gets no new one; a user may.
 	Revoked time.Time `json:"revoked,omitzero"`
 
@@ -60,7 +62,7 @@ func (c *Catalog) NoteCertificate(ctx context.Context, n Certificate) (time.Time
 			have.Host = n.Host
 		}
 		if n.By != "" {
-			have.By, have.Knows = n.By, n.Knows
+			have.By, have.Knows, have.TokenHash = n.By, n.Knows, n.TokenHash
 		}
 		if at = n.Issued; !at.After(have.Revoked) {
 			at = have.Revoked.Add(time.Second)
