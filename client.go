@@ -5,14 +5,13 @@ import (
 	"crypto/tls"
 	"fmt"
 	"iter"
-	"net"
-	"net/url"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/failover"
 	"github.com/atollstore/atoll/internal/pki"
 	"github.com/atollstore/atoll/internal/textfile"
 )
@@ -20,8 +19,10 @@ import (
 // Options says which cluster to connect to, and how. The zero Options are for
 // the environment's cluster: $ATOLL_SERVER, or the server that runs here.
 type Options struct {
-	// Server is "unix:/path", "host:port" or "https://host:port". If it is empty,
-	// $ATOLL_SERVER, and else the socket of the server that runs here.
+	// Server is "unix:/path", "host:port" or "https://host:port", or several of these
+	// with commas between them. If it is empty, $ATOLL_SERVER, and else the socket of
+	// the server that runs here. Over TCP the client learns the cluster's other
+	// servers, and continues at one when its own fails.
 	Server string
 	// Credential is needed over TCP. If it is empty, $ATOLL_TOKEN or what is in
 	// the file $ATOLL_TOKEN_FILE.
@@ -41,10 +42,8 @@ type Options struct {
 
 // Client talks to a cluster.
 type Client struct {
-	api   *api.Client
-	o     Options
-	host  string // of the server; empty on a Unix socket
-	local bool   // the server is on this machine
+	api *api.Client
+	o   Options
 }
 
 // Dial connects to a cluster. It fails with ErrUnreachable if no server answers
@@ -54,23 +53,18 @@ func Dial(ctx context.Context, o Options) (*Client, error) {
 		return nil, err
 	}
 	conf := o.TLS
-	if parts := strings.Split(o.Credential, ":"); conf == nil && len(parts) == 3 && strings.HasPrefix(o.Server, "https://") {
+	if parts := strings.Split(o.Credential, ":"); conf == nil && len(parts) == 3 && (strings.HasPrefix(o.Server, "https://") || failover.IsList(o.Server)) {
 		conf = pki.PinnedTLS(parts[1], nil) // "atoll1:HASH:SECRET"
 	}
-	a, err := api.NewClient(o.Server, api.Credential{Token: o.Credential, User: o.User, Password: o.Password}, conf)
+	a, err := api.NewClusterClient(o.Server, api.Credential{Token: o.Credential, User: o.User, Password: o.Password}, conf, nil)
 	if err != nil {
 		return nil, err
-	}
-	c := &Client{api: a, o: o, local: strings.HasPrefix(o.Server, "unix:")}
-	if !c.local {
-		c.host = hostOf(o.Server)
-		c.local = isLoopback(c.host)
 	}
 	if _, err := a.Cluster.GetStatus(ctx, &atollv1.GetStatusRequest{}); err != nil {
 		a.Close()
 		return nil, fmt.Errorf("connect to %s: %w", o.Server, err)
 	}
-	return c, nil
+	return &Client{api: a, o: o}, nil
 }
 
 // complete takes what is missing from the environment.
@@ -109,25 +103,7 @@ func (o *Options) complete() error {
 	return nil
 }
 
-// hostOf returns the host of "host:port" or a URL.
-func hostOf(server string) string {
-	if u, err := url.Parse(server); err == nil && u.Host != "" {
-		return u.Hostname()
-	}
-	host, _, err := net.SplitHostPort(server)
-	if err != nil {
-		return server
-	}
-	return host
-}
-
-// isLoopback reports whether a host is this machine.
-func isLoopback(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
-}
-
-// Close drops idle connections. Open volumes stay open.
+// Close drops idle connections and stops learning addresses. Open volumes stay open.
 func (c *Client) Close() error {
 	c.api.Close()
 	return nil

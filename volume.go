@@ -10,15 +10,18 @@ import (
 	"sync"
 	"time"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	kinds "github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/failover"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
 // closeTimeout bounds the flush of Close.
 const closeTimeout = 30 * time.Second
+
+// greetTimeout is how long a server may take to greet a new connection.
+const greetTimeout = 10 * time.Second
 
 // Volume gives the bytes of an open volume or version. Any number may have it
 // open at once.
@@ -79,7 +82,8 @@ func (c *Client) Open(ctx context.Context, name string) (*Volume, error) {
 // connect finds the server that has a volume and connects to it.
 func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 	base, _, version := strings.Cut(name, "@")
-	resp, err := c.api.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: base, Open: !version})
+	request := &atollv1.GetVolumeRequest{Name: base, Open: !version}
+	resp, err := c.api.Volumes.GetVolume(ctx, request)
 	if err != nil {
 		return l, err
 	}
@@ -90,11 +94,15 @@ func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 	l.epoch, l.safe = resp.Epoch, resp.Cache == "writethrough"
 	err = fmt.Errorf("the server has no address that can be reached from here: %w", ErrUnavailable)
 	for _, u := range resp.Urls {
-		a, ok := c.reachable(u)
-		if !ok {
+		a, invalid := nbd.ParseURI(u)
+		if invalid != nil {
 			continue
 		}
-		if l.pool, err = nbd.Open(ctx, a.Beside(name).String(), c.o.Connections, nbd.DialOptions{TLS: c.api.TLS()}); err == nil {
+		if l.pool, err = nbd.Open(ctx, a.Beside(name).String(), c.o.Connections, nbd.DialOptions{TLS: c.api.TLS(), GreetTimeout: greetTimeout}); err == nil {
+			l.pool.Supervise(func(ctx context.Context) ([]string, error) {
+				now, err := c.api.Volumes.GetVolume(ctx, request)
+				return now.GetUrls(), err
+			})
 			return l, nil
 		}
 		if !errors.Is(err, ErrUnreachable) {
@@ -102,16 +110,6 @@ func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 		}
 	}
 	return link{}, err
-}
-
-// reachable returns the address of a URL if it means the same from here as from
-// the server: sockets and loopback addresses only on the same machine.
-func (c *Client) reachable(uri string) (a nbd.Address, ok bool) {
-	if uri, ok = api.Reachable(uri, c.host, c.local); !ok {
-		return a, false
-	}
-	a, err := nbd.ParseURI(uri)
-	return a, err == nil
 }
 
 // Name returns the name that the volume was opened by.
@@ -278,7 +276,7 @@ func (v *Volume) do(ctx context.Context, fn func(context.Context, *nbd.Pool) err
 		if err == nil {
 			err = fn(ctx, l.pool)
 		}
-		if err == nil || ctx.Err() != nil || !passing(err) {
+		if err == nil || ctx.Err() != nil || !passing(err) && !v.leftBehind(ctx, l, err) {
 			return l, err
 		}
 		if l.pool != nil {
@@ -308,6 +306,22 @@ func passing(err error) bool {
 		}
 	}
 	return false
+}
+
+// leftBehind reports whether a request has failed only because its server is cut off from the cluster: the volume
+// has another primary by now, or there is no connection yet and other servers can be asked.
+func (v *Volume) leftBehind(ctx context.Context, l link, err error) bool {
+	if !errors.Is(err, ErrTimeout) && !errors.Is(err, ErrUnavailable) {
+		return false
+	}
+	if l.pool == nil {
+		return failover.IsList(v.c.o.Server) || len(v.c.api.Learned().Servers) > 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(greetTimeout, v.c.o.RetryFor))
+	defer cancel()
+	name, _, version := strings.Cut(v.export, "@")
+	now, err := v.c.api.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: name, Open: !version})
+	return err == nil && now.Epoch > l.epoch
 }
 
 // errClosed is the end of a volume that its user closed.

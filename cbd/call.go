@@ -5,13 +5,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"strings"
+	"path"
 	"time"
 
+	"github.com/atollstore/atoll/internal/failover"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
@@ -30,6 +30,7 @@ type question struct {
 	FileID      uint64 `json:"file_id,omitempty"`
 	Session     string `json:"session,omitempty"`
 	Precise     bool   `json:"precise,omitempty"`
+	Discover    bool   `json:"discover,omitempty"`
 }
 
 // answer is the body of a call's answer.
@@ -43,44 +44,31 @@ type answer struct {
 	Files    []FileInfo `json:"files"`
 	Cluster  string     `json:"cluster"`
 	Poolsets []string   `json:"poolsets"`
+	Servers  []string   `json:"servers"`
 }
 
 // servers asks the servers of a cluster.
 type servers struct {
-	c    *conf
-	http *http.Client
+	c         *conf
+	base      string // base is the start of all URLs.
+	transport *failover.Transport
+	http      *http.Client
 }
 
-func newServers(c *conf) *servers {
-	dialer := &net.Dialer{Timeout: 5 * time.Second}
-	tr := &http.Transport{TLSClientConfig: c.tls, MaxIdleConnsPerHost: 16, IdleConnTimeout: 30 * time.Second}
-	tr.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		// The host of a Unix socket's address is its place in the list.
-		for i, s := range c.servers {
-			if path, ok := strings.CutPrefix(s, "unix:"); ok && addr == fmt.Sprintf("unix-%d:80", i) {
-				return dialer.DialContext(ctx, "unix", path)
-			}
+func newServers(c *conf) (*servers, error) {
+	o := failover.Options{TLS: c.tls, Repeatable: func(r *http.Request) bool { return repeatable(path.Base(r.URL.Path)) }}
+	for _, text := range c.servers {
+		a, err := failover.Parse(text, c.tls != nil)
+		if err != nil {
+			return nil, err
 		}
-		return dialer.DialContext(ctx, network, addr)
+		o.Servers = append(o.Servers, a)
 	}
-	return &servers{c: c, http: &http.Client{Transport: tr}}
+	t := failover.New(o)
+	return &servers{c: c, base: o.Servers[0].URL, transport: t, http: &http.Client{Transport: t}}, nil
 }
 
 func (s *servers) close() { s.http.CloseIdleConnections() }
-
-// base returns the start of the URLs of a server.
-func (s *servers) base(i int) string {
-	addr := s.c.servers[i]
-	switch {
-	case strings.HasPrefix(addr, "unix:"):
-		return fmt.Sprintf("http://unix-%d", i)
-	case strings.Contains(addr, "://"):
-		return strings.TrimSuffix(addr, "/")
-	case s.c.tls != nil:
-		return "https://" + addr
-	}
-	return "http://" + addr
-}
 
 // repeatable reports whether a call may be sent again when its answer was lost.
 func repeatable(name string) bool {
@@ -91,31 +79,30 @@ func repeatable(name string) bool {
 	return false
 }
 
-// call asks whichever server answers first in order, until the deadline. Its
-// errors are failures.
+// call asks a server that can serve, and tries until the deadline. Its errors are failures.
 func (s *servers) call(name string, q question) (answer, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), s.c.timeout)
+	return s.callContext(context.Background(), name, q)
+}
+
+func (s *servers) callContext(ctx context.Context, name string, q question) (answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.c.timeout)
 	defer cancel()
+	q.Discover = true
 	body, err := json.Marshal(q)
 	if err != nil {
 		return answer{}, fail(ParamError, "%v", err)
 	}
 	for backoff := retry.NewBackoff(20*time.Millisecond, 500*time.Millisecond); ; {
-		for i := range s.c.servers {
-			var a answer
-			if a, err = s.ask(ctx, i, name, body); err == nil {
-				return a, nil
-			}
-			var f *failure
-			var dial *net.OpError
-			switch {
-			case errors.As(err, &f):
-				return a, f
-			case ctx.Err() != nil:
-				return a, fail(Failed, "no answer in time: %v", err)
-			case !repeatable(name) && !(errors.As(err, &dial) && dial.Op == "dial"):
-				return a, fail(Failed, "the answer was lost: %v", err)
-			}
+		a, err := s.ask(ctx, name, body)
+		var f *failure
+		var dial *net.OpError
+		switch {
+		case err == nil, errors.As(err, &f):
+			return a, err
+		case ctx.Err() != nil:
+			return a, fail(Failed, "no answer in time: %v", err)
+		case !repeatable(name) && !errors.Is(err, failover.ErrNotSent) && !(errors.As(err, &dial) && dial.Op == "dial"):
+			return a, fail(Failed, "the answer was lost: %v", err)
 		}
 		if backoff.Wait(ctx) != nil {
 			return answer{}, fail(Failed, "no answer in time: %v", err)
@@ -123,10 +110,10 @@ func (s *servers) call(name string, q question) (answer, error) {
 	}
 }
 
-// ask asks one server. A failure is its answer; other errors mean that there was
+// ask makes one attempt. A failure is an answer; other errors mean that there was
 // none.
-func (s *servers) ask(ctx context.Context, i int, name string, body []byte) (a answer, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.base(i)+"/curve/v1/"+name, bytes.NewReader(body))
+func (s *servers) ask(ctx context.Context, name string, body []byte) (a answer, err error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.base+"/curve/v1/"+name, bytes.NewReader(body))
 	if err != nil {
 		return a, fail(Failed, "%v", err)
 	}
@@ -143,16 +130,18 @@ func (s *servers) ask(ctx context.Context, i int, name string, body []byte) (a a
 	if err != nil {
 		return a, err
 	}
+	origin := failover.Origin(resp.Header)
 	if resp.StatusCode != http.StatusOK {
 		code := Failed
 		if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
 			code = AuthFail
 		}
-		return a, fail(code, "%s answers %s: %.200s", s.c.servers[i], resp.Status, text)
+		return a, fail(code, "%s answers %s: %.200s", origin, resp.Status, text)
 	}
 	if err := json.Unmarshal(text, &a); err != nil {
-		return a, fail(Failed, "%s answers nonsense: %v", s.c.servers[i], err)
+		return a, fail(Failed, "%s answers nonsense: %v", origin, err)
 	}
+	s.transport.Learn(origin, a.Cluster, a.Servers)
 	if a.Code != 0 {
 		return a, &failure{-a.Code, a.Message}
 	}

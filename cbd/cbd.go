@@ -81,14 +81,18 @@ func (c *CBDClient) Init(configPath string) int {
 	if c.servers() != nil {
 		return OK
 	}
+	var s *servers
 	conf, err := readConf(configPath)
+	if err == nil {
+		s, err = newServers(conf)
+	}
 	if err != nil {
 		return c.result(fail(Failed, "%s: %v", configPath, err))
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.servers == nil {
-		c.mu.servers, c.mu.files, c.mu.aio = newServers(conf), map[int]*file{}, make(chan struct{}, maxAio)
+		c.mu.servers, c.mu.files, c.mu.aio = s, map[int]*file{}, make(chan struct{}, maxAio)
 	}
 	return OK
 }

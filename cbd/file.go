@@ -3,6 +3,7 @@ package cbd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -15,6 +16,8 @@ const (
 	blockBytes = 4096
 	// connections is how many each open file uses.
 	connections = 2
+	// greetTimeout is how long a server may take to greet a new connection.
+	greetTimeout = 10 * time.Second
 )
 
 // file is an open volume.
@@ -62,6 +65,15 @@ func (f *file) locate() error {
 	return nil
 }
 
+// addresses returns where the volume is served now, and keeps no session.
+func (f *file) addresses(ctx context.Context) ([]string, error) {
+	a, err := f.s.callContext(ctx, "open", f.ask(question{}))
+	if err == nil {
+		_, _ = f.s.callContext(ctx, "close", f.ask(question{Session: a.Session})) // The server forgets it by itself.
+	}
+	return a.URLs, err
+}
+
 // ask fills in the path and who asks.
 func (f *file) ask(q question) question {
 	q.Owner, q.Password, q.Path = f.user.Owner, f.user.Password, f.path
@@ -87,9 +99,13 @@ func (f *file) connection(ctx context.Context) (*nbd.Pool, error) {
 	}
 	err := errors.New("the server reported no address")
 	for _, u := range urls {
-		if pool, err = nbd.Open(ctx, u, connections, nbd.DialOptions{TLS: f.s.c.dataTLS}); err == nil {
+		if pool, err = nbd.Open(ctx, u, connections, nbd.DialOptions{TLS: f.s.c.dataTLS, GreetTimeout: greetTimeout}); err == nil {
+			pool.Supervise(f.addresses)
 			break
 		}
+	}
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil { // Only the greeting has timed out.
+		err = fmt.Errorf("%v: %w", err, atoll.ErrUnreachable)
 	}
 	if err != nil {
 		return nil, err

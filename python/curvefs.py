@@ -14,6 +14,9 @@ the address that Open is told. A client may be used by any number of threads,
 and after a fork by the child as well: connections are made per process and
 kept in a pool. Python's lock is released while a call waits.
 
+A client learns the cluster's other gateways, and continues at one when its
+server dies, hangs or loses the quorum. Open files stay open.
+
 Every call ends within a deadline. Return codes are negative; strerror(code)
 names one, and client.last_error tells the reason of this client's last failure.
 
@@ -32,6 +35,7 @@ Keys of client.conf that are read (all others are ignored):
 """
 
 import codecs
+import contextlib
 import errno
 import itertools
 import json
@@ -41,6 +45,7 @@ import socket
 import struct
 import threading
 import time
+import weakref
 
 try:
     import http.client as _http
@@ -388,18 +393,41 @@ def _limit(s, timeout):
     s.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, limit)
 
 
+_FRESH = 1.0       # A probe's answer is trusted for so many seconds.
+_SILENT = 2.0      # A server that runs answers a probe within this time.
+_STALLED = 5.0     # A repeatable call waits so long before its server is probed.
+_MAX_LEARNED = 64  # A client remembers this many addresses.
+
+
+def _endpoint(url):
+    # type: (str) -> tuple[str, object]
+    """The network and the address of an NBD URL."""
+    parts = _urlsplit(url)
+    if parts.scheme.endswith("+unix"):
+        return "unix", _parse_qs(parts.query)["socket"][0]
+    return "tcp", (parts.hostname, parts.port or 10809)
+
+
+def _greets(endpoint):
+    # type: (tuple[str, object]) -> bool
+    """Whether an NBD server greets a new connection."""
+    try:
+        with contextlib.closing(_dial(endpoint[0], endpoint[1], _SILENT)) as sock:
+            return bool(sock.recv(18))
+    except _NETWORK:
+        return False
+
+
 class _Conn(object):
     """One NBD connection. One thread at a time uses it."""
 
     def __init__(self, url, conf, timeout):
         parts = _urlsplit(url)
-        scheme, _, transport = parts.scheme.partition("+")
         self.export = _unquote(parts.path[1:])
-        self.tls = scheme == "nbds"
-        if transport == "unix":
-            self.sock = _dial("unix", _parse_qs(parts.query)["socket"][0], timeout)
-        else:
-            self.sock = _dial("tcp", (parts.hostname, parts.port or 10809), timeout)
+        self.tls = parts.scheme.partition("+")[0] == "nbds"
+        self.endpoint = _endpoint(url)
+        self.marked = None  # This is the cookie that the supervisor saw last.
+        self.sock = _dial(self.endpoint[0], self.endpoint[1], min(timeout, 2 * _STALLED))
         try:
             self._negotiate(parts.hostname, conf, timeout)
             if self.tls:
@@ -432,6 +460,7 @@ class _Conn(object):
         hello = self._exactly(18)
         if hello[:16] != b"NBDMAGICIHAVEOPT":
             raise _Broken("not an NBD server")
+        _limit(self.sock, timeout)
         self.sock.sendall(struct.pack(">I", 3))
         if self.tls:
             self._option(5, b"")
@@ -461,6 +490,14 @@ class _Conn(object):
                 raise _nbd_failure(108, body.decode("utf-8", "replace"))
             if typ == 3 and body[:2] == b"\0\0":
                 info = struct.unpack(">QH", body[2:12])
+
+    def interrupt(self):
+        # type: () -> None
+        """Fail the request that another thread waits for."""
+        try:  # SSLSocket.shutdown would let that thread go on in plain text.
+            socket.socket.shutdown(self.sock, socket.SHUT_RDWR)
+        except _NETWORK:
+            pass
 
     def close(self, wait=0):
         """End the connection; with wait, the server has noticed on return."""
@@ -680,6 +717,7 @@ class _Conf(object):
                 _address(addr, self.ca_file)
             except ValueError:
                 raise self._refusal("mds.listen.addr", "HOST:PORT")
+        self.learned, self.cluster = [], ""  # The child of a fork inherits these.
         self.timeout = self._seconds("atoll.timeoutMS", 20.0)
         self.io_timeout = self._seconds("atoll.ioTimeoutMS", 45.0)
         self.token = self._text("atoll.token") or os.environ.get("ATOLL_TOKEN", "")
@@ -744,6 +782,31 @@ def _address(addr, ca_file):
     return scheme, (host.strip("[]"), int(port))
 
 
+def _loopback(host):
+    # type: (str) -> bool
+    return host in ("localhost", "::1") or bool(re.match(r"127(\.\d+){3}$", host))
+
+
+def _usable(origin, reported, ca_file):
+    # type: (str, list[str], str) -> list[str]
+    """The reported addresses that a client of origin can use, as in internal/failover/address.go."""
+    scheme, where = _address(origin, ca_file)
+    if scheme == "unix" or len(reported) < 2:
+        return []
+    local, remote, same_machine = [], [], False
+    for addr in reported[:_MAX_LEARNED]:
+        try:
+            host, port = _address("https://" + str(addr), "")[1]
+        except ValueError:
+            continue
+        if _loopback(host):
+            local.append(scheme + "://" + str(addr))
+            same_machine = same_machine or _loopback(where[0]) and port == where[1]
+        elif host not in ("0.0.0.0", "::") and (ca_file or scheme == "https"):
+            remote.append("https://" + str(addr))
+    return (local if same_machine else []) + remote
+
+
 class _Shared(object):
     """What a client holds in one process: never used by a child of a fork."""
 
@@ -753,6 +816,11 @@ class _Shared(object):
         self.idle = {}            # address -> connections
         self.lock = threading.Lock()
         self.work = None          # queue of the background threads
+        self.chosen = None, 0.0   # This is the server in use, and the time of its last probe.
+        self.failed = None        # This server is probed last.
+        self.reported = None      # This is the last list of servers in an answer.
+        self.conns = weakref.WeakKeyDictionary()  # The lock guards this map of NBD connections to their files.
+        self.supervised = False
 
     def _connect(self, addr, timeout):
         network, where = _address(addr, self.conf.ca_file)
@@ -776,36 +844,133 @@ class _Shared(object):
             return True
 
     def call(self, name, args):
-        """The answer to a call, from whichever server answers first in order."""
+        """The answer to a call, from a server that can serve."""
         try:
-            body = json.dumps(args)
+            body = json.dumps(dict(args, discover=True))
         except UnicodeDecodeError as e:
             raise _Failure(CURVE_ERROR_PARAM_ERROR, "a name is not UTF-8: %s" % e)
         deadline = time.time() + self.conf.timeout
-        why, pause = "no server", 0.02
-        while True:
-            for addr in list(self.conf.servers):
-                left = deadline - time.time()
-                if left <= 0:
-                    raise _Failure(CURVE_ERROR_FAILED, "no answer in time: %s" % why)
-                sent = False
-                conn = None
-                try:
-                    conn = self._get(addr, left)
-                    sent = True
-                    return self._ask(addr, conn, name, body)
-                except _Failure:
-                    raise
-                except Exception as e:  # http.client raises many kinds
-                    why = "%s: %s" % (addr, e)
-                    if conn is not None:
-                        conn.close()
-                    if "certificate" in str(e).lower():
-                        raise _Failure(CURVE_ERROR_FAILED, why)  # which does not pass
-                    if sent and name not in _REPEATABLE:
-                        raise _Failure(CURVE_ERROR_FAILED, "the answer was lost: %s" % why)
+        why, pause, slow = "no server", 0.02, None
+        while time.time() < deadline:
+            addr = conn = None
+            try:
+                addr = self._pick(deadline)
+                left = max(0.05, deadline - time.time())
+                impatient = name in _REPEATABLE and addr != slow and self._several()
+                conn = self._get(addr, min(left, _STALLED) if impatient else left)
+                return self._ask(addr, conn, name, body)
+            except _Failure:
+                raise
+            except Exception as e:  # http.client raises many kinds
+                why = "%s: %s" % (addr, e) if addr else str(e)
+                self.chosen = self.chosen[0], 0.0
+                slow = addr if _timed_out(e) else slow
+            if conn is not None:
+                conn.close()
+            if "certificate" in why.lower() and not self.conf.learned:
+                raise _Failure(CURVE_ERROR_FAILED, why)  # which does not pass
+            if conn is not None and name not in _REPEATABLE:
+                raise _Failure(CURVE_ERROR_FAILED, "the answer was lost: %s" % why)
             time.sleep(min(pause, max(0, deadline - time.time())))
             pause = min(pause * 2, 0.5)
+        raise _Failure(CURVE_ERROR_FAILED, "no answer in time: %s" % why)
+
+    def _several(self):
+        # type: () -> bool
+        return len(self.conf.servers) + len(self.conf.learned) > 1
+
+    def _pick(self, deadline):
+        # type: (float) -> str
+        """The first healthy server, or else the first that answers."""
+        if not self._several():
+            return self.conf.servers[0]
+        current, probed = self.chosen
+        if 0 <= time.time() - probed < _FRESH:
+            return current
+        answering, failures = [], []
+        for addr in sorted(self.conf.servers + self.conf.learned, key=lambda a: (a == self.failed, a != current)):
+            try:
+                if self._probe(addr, max(0.05, min(_SILENT, deadline - time.time()))):
+                    answering = [addr]
+                    break
+                answering.append(addr)
+            except Exception as e:  # http.client raises many kinds.
+                self.failed = addr
+                failures.append("%s: %s" % (addr, e))
+        if not answering:
+            raise _Broken("; ".join(failures))
+        self.chosen = answering[0], time.time()
+        return answering[0]
+
+    def _probe(self, addr, timeout):
+        # type: (str, float) -> bool
+        """Whether a server can serve. No credential is sent, and a server of another cluster raises _Broken."""
+        with contextlib.closing(self._connect(addr, timeout)) as conn:
+            conn.request("GET", "/healthz")
+            health = conn.getresponse()
+            health.read(1 << 16)
+            cluster = health.getheader("Atoll-Cluster")
+            if not cluster:  # Releases up to 0.2.0 tell it only in this call.
+                conn.request("POST", "/curve/v1/clusterid", "{}", {"Content-Type": "application/json"})
+                resp = conn.getresponse()
+                cluster = json.loads(resp.read(1 << 16).decode("utf-8")).get("cluster", "") if resp.status == 200 else ""
+        behind_proxy = not cluster and addr == self.conf.servers[0]
+        if not behind_proxy and not self._adopt(cluster):
+            raise _Broken("it is not a server of this cluster")
+        return health.status < 500
+
+    def _adopt(self, cluster):
+        # type: (str) -> bool
+        """Whether an ID is the cluster's. The first ID becomes that."""
+        cluster = cluster.replace("-", "")
+        with self.lock:
+            self.conf.cluster = self.conf.cluster or cluster
+            return self.conf.cluster == cluster
+
+    def _learn(self, origin, answer):
+        # type: (str, dict) -> None
+        """Remember the servers in an answer, ahead of those that may only be down."""
+        conf, reported = self.conf, answer.get("servers")
+        if not reported or (origin, reported) == self.reported or not self._adopt(answer.get("cluster", "")):
+            return
+        given = [_address(a, conf.ca_file) for a in conf.servers]
+        new = [a for a in _usable(origin, reported, conf.ca_file) if _address(a, "") not in given]
+        conf.learned = (new + [a for a in conf.learned if a not in new])[:_MAX_LEARNED]
+        self.reported = origin, reported
+
+    def supervise(self, conn, file):
+        # type: (_Conn, _File) -> None
+        """Watch a connection for as long as it exists, if there are other servers to go to."""
+        with self.lock:
+            self.conns[conn] = weakref.ref(file)
+            if self.supervised or not self._several():
+                return
+            self.supervised = True
+        thread = threading.Thread(target=self._supervise)
+        thread.daemon = True
+        thread.start()
+
+    def _supervise(self):
+        # type: () -> None
+        while self._leave_silent_servers():
+            time.sleep(1)
+
+    def _leave_silent_servers(self):
+        # type: () -> bool
+        """Interrupt stalled requests as Pool.Supervise in internal/gateway/nbd does. False ends the supervisor."""
+        with self.lock:
+            conns = [(conn, file()) for conn, file in self.conns.items()]
+            self.supervised = bool(conns)
+        stalled = set((f, c.endpoint) for c, f in conns if f and c.marked == c.cookie and c not in f.idle)
+        for conn, _ in conns:
+            conn.marked = conn.cookie
+        silent = [e for e in set(e for _, e in stalled) if not _greets(e)]
+        for file, endpoint in stalled:
+            if endpoint in silent and not file.closed and file.has_left(endpoint):
+                for conn, owner in conns:
+                    if owner is file and conn.endpoint == endpoint:
+                        conn.interrupt()
+        return bool(conns)
 
     def _get(self, addr, timeout):
         idle = self.idle.setdefault(addr, [])
@@ -839,6 +1004,7 @@ class _Shared(object):
             self.idle[addr].append(conn)
         if answer["code"]:
             raise _Failure(-answer["code"], answer.get("message", ""))
+        self._learn(addr, answer)
         return answer
 
 
@@ -878,6 +1044,7 @@ class _File(object):
                 continue
             if conn.size > self.size:
                 self.size = conn.size
+            self.client._shared().supervise(conn, self)
             return conn
         raise _Broken(why)
 
@@ -940,6 +1107,12 @@ class _File(object):
             time.sleep(pause)
             pause = min(pause * 2, 0.5)
             self.renew()
+
+    def has_left(self, endpoint):
+        # type: (tuple[str, object]) -> bool
+        """Whether the cluster now serves the volume only at other addresses."""
+        self.renew()
+        return endpoint not in [_endpoint(url) for url in self.urls]
 
     def renew(self):
         """Ask where the volume is served now, unless another thread does."""

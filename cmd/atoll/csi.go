@@ -96,6 +96,9 @@ func (f *csiFlags) check() error {
 // credentialPoll is how often the driver checks whether its credential has changed.
 const credentialPoll = 2 * time.Second
 
+// discoverWait is how long the driver's start waits for the list of servers.
+const discoverWait = 5 * time.Second
+
 func (f *csiFlags) run(ctx context.Context, app *cli.App) (err error) {
 	if err := f.check(); err != nil {
 		return err
@@ -110,6 +113,9 @@ func (f *csiFlags) run(ctx context.Context, app *cli.App) (err error) {
 		return err
 	}
 	defer o.Cluster.API.Close()
+	discovery, cancel := context.WithTimeout(ctx, discoverWait)
+	_ = o.Cluster.API.Discover(discovery) // After an error, the client asks again by itself.
+	cancel()
 	_, login, err := app.CopyLogin()
 	if err != nil {
 		return err

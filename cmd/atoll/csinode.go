@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/csi/driver"
 	"github.com/atollstore/atoll/internal/csi/node"
+	"github.com/atollstore/atoll/internal/failover"
 	"github.com/atollstore/atoll/internal/replay"
 )
 
@@ -68,6 +69,7 @@ func csiHelperCommand(app *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			app.Memory = failover.NewMemory(job.Cluster)
 			switch job.Kind {
 			case node.JobDevice:
 				return app.ServeNodeDevice(cmd, job.Name, job.VolumeID, job.NodeID, job.Timeout)

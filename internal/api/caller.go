@@ -12,6 +12,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/failover"
 	"github.com/atollstore/atoll/internal/pki"
 )
 
@@ -87,7 +88,7 @@ const loginTime = 15 * time.Second
 //
 //   - a user, by name and password, or by a session of the console;
 //   - else root: on the Unix socket, whose directory only the server's user can
-//     enter, whoever says nothing; on TCP who shows the token, and members of the
+//     enter, whoever says nothing; on TCP who shows a server's token, and members of the
 //     cluster, which showed their certificate (the listener verified it) and which
 //     have authorized what they pass on, unless they name the user it is from;
 //   - nobody, for what needs no credential: /healthz, /metrics, and the call to
@@ -98,6 +99,9 @@ func identify(o Options, in *sessions, local bool, next http.Handler) http.Handl
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who, err := callerOf(o, in, local, r)
 		open := r.URL.Path == "/healthz" || r.URL.Path == "/metrics" || r.URL.Path == atollv1connect.ClusterServiceJoinProcedure
+		if r.URL.Path == "/healthz" {
+			w.Header().Set(failover.ClusterHeader, o.Cluster)
+		}
 		if err != nil && !open {
 			asksFirst := isFileClient(r)
 			if !asksFirst || r.Header.Get("Authorization") != "" {
@@ -167,6 +171,9 @@ func callerOf(o Options, in *sessions, local bool, r *http.Request) (Caller, err
 	}
 	got, ok := strings.CutPrefix(r.Header.Get("Authorization"), bearer)
 	if ok && o.Token != "" && subtle.ConstantTimeCompare([]byte(secretIn(got)), []byte(secretIn(o.Token))) == 1 {
+		return root, nil
+	}
+	if ok && o.IsPeerToken != nil && o.IsPeerToken(got) {
 		return root, nil
 	}
 	return Caller{}, errNoCredential

@@ -6,23 +6,22 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/failover"
 	"github.com/atollstore/atoll/internal/host"
 )
 
-// Client talks to one server's control API. Errors of its calls are of atoll's
+// Client talks to the control API. Errors of its calls are of atoll's
 // kinds. It may be used concurrently.
 type Client struct {
 	Cluster  atollv1connect.ClusterServiceClient
@@ -42,8 +41,12 @@ type Client struct {
 	http     *http.Client
 	base     string
 	cred     Credential
-	unix     bool        // the server is on this machine
 	tls      *tls.Config // nil for none
+
+	servers []failover.Address // servers are the addresses that the caller gave.
+	// Only NewClusterClient sets the next two.
+	failover      *failover.Transport
+	stopDiscovery func()
 
 	opts    []connect.ClientOption
 	invoked *sync.Map // by procedure, the *connect.Client of Invoke
@@ -88,28 +91,15 @@ func DefaultSocket() string { return filepath.Join(RuntimeDir(), "api.sock") }
 // http(s) URL. The credential may be empty on a Unix socket: then it is root's.
 // tlsConf is used for https.
 func NewClient(addr string, cred Credential, tlsConf *tls.Config) (*Client, error) {
-	dialer := &net.Dialer{Timeout: 5 * time.Second}
-	tr := &http.Transport{TLSClientConfig: tlsConf, MaxIdleConnsPerHost: 16, IdleConnTimeout: 30 * time.Second}
-	base := addr
-	path, unix := strings.CutPrefix(addr, "unix:")
-	switch {
-	case unix:
-		tr.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "unix", path)
-		}
-		base = "http://atoll"
-	case strings.HasPrefix(addr, "http://"), strings.HasPrefix(addr, "https://"):
-		tr.DialContext = dialer.DialContext
-	default:
-		if _, _, err := net.SplitHostPort(addr); err != nil {
-			return nil, fmt.Errorf("server address %q: want unix:/path, host:port or https://host:port: %w", addr, atoll.ErrInvalid)
-		}
-		tr.DialContext = dialer.DialContext
-		base = "http://" + addr
-		if tlsConf != nil {
-			base = "https://" + addr
-		}
+	a, err := failover.Parse(addr, tlsConf != nil)
+	if err != nil {
+		return nil, err
 	}
+	return newClient(failover.Direct(a.Socket, tlsConf), []failover.Address{a}, cred, tlsConf), nil
+}
+
+func newClient(tr http.RoundTripper, servers []failover.Address, cred Credential, tlsConf *tls.Config) *Client {
+	base := servers[0].URL
 	hc, c := &http.Client{Transport: tr}, &Client{}
 	opts := []connect.ClientOption{connect.WithProtoJSON(), connect.WithInterceptors(clientInterceptor{cred, c})}
 	*c = Client{
@@ -127,9 +117,9 @@ func NewClient(addr string, cred Credential, tlsConf *tls.Config) (*Client, erro
 		Keys:     atollv1connect.NewEncryptionServiceClient(hc, base, opts...),
 		Insight:  atollv1connect.NewInsightServiceClient(hc, base, opts...),
 		Demo:     atollv1connect.NewDemoServiceClient(hc, base, opts...),
-		http:     hc, base: base, cred: cred, unix: unix, tls: tlsConf, opts: opts, invoked: new(sync.Map),
+		http:     hc, base: base, cred: cred, servers: servers, tls: tlsConf, opts: opts, invoked: new(sync.Map),
 	}
-	return c, nil
+	return c
 }
 
 // Invoke makes a unary call by the name of its procedure, whose response is an R.
@@ -165,8 +155,13 @@ func (c *Client) Get(ctx context.Context, path string) (*http.Response, error) {
 // Anonymous reports whether the client shows no credential.
 func (c *Client) Anonymous() bool { return c.cred == Credential{} }
 
-// Close drops idle connections.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+// Close drops idle connections, and stops asking for the cluster's servers.
+func (c *Client) Close() {
+	if c.stopDiscovery != nil {
+		c.stopDiscovery()
+	}
+	c.http.CloseIdleConnections()
+}
 
 // headerForwarded marks a call that one server passes on to another.
 const headerForwarded = "Atoll-Forwarded"
@@ -199,12 +194,15 @@ func (i clientInterceptor) header(ctx context.Context, h http.Header) {
 
 func (i clientInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
+		if err := i.c.checkTarget(req.Spec().Procedure); err != nil {
+			return nil, err
+		}
 		i.header(ctx, req.Header())
 		resp, err := next(ctx, req)
 		if err != nil {
 			return nil, received(ctx, err)
 		}
-		i.c.localize(resp.Any())
+		i.c.observe(resp)
 		return resp, nil
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/failover"
 )
 
 // Reachable tells how to reach an address at which a server offers data, given the
@@ -38,11 +39,8 @@ func Reachable(uri, host string, local bool) (string, bool) {
 }
 
 // reachable returns those of a volume's addresses that can be reached from here.
-func (c *Client) reachable(uris []string) []string {
-	host, local := "", c.Local()
-	if u, err := url.Parse(c.base); err == nil && !c.unix {
-		host = u.Hostname()
-	}
+func reachable(origin failover.Address, uris []string) []string {
+	host, local := origin.Host(), origin.Local()
 	var out []string
 	for _, uri := range uris {
 		if to, ok := Reachable(uri, host, local); ok {
@@ -53,16 +51,16 @@ func (c *Client) reachable(uris []string) []string {
 }
 
 // localize leaves in an answer the addresses that can be reached from here.
-func (c *Client) localize(msg any) {
+func localize(origin failover.Address, msg any) {
 	switch m := msg.(type) {
 	case *atollv1.Volume:
-		m.Urls = c.reachable(m.Urls)
+		m.Urls = reachable(origin, m.Urls)
 	case *atollv1.ListVolumesResponse:
 		for _, v := range m.Volumes {
-			v.Urls = c.reachable(v.Urls)
+			v.Urls = reachable(origin, v.Urls)
 		}
 	case *atollv1.BeginImportResponse:
-		m.Urls = c.reachable(m.Urls)
+		m.Urls = reachable(origin, m.Urls)
 	}
 }
 

@@ -133,7 +133,7 @@ func (c *Client) Switch(ctx context.Context, address, protocol string) (net.Conn
 	if resp.StatusCode != http.StatusSwitchingProtocols || !ok {
 		return nil, errors.Join(fmt.Errorf("the server does not support %s; does it run release 0.1.0? %w", protocol, atoll.ErrUnsupported), resp.Body.Close())
 	}
-	s.body = body
+	s.body, s.stopDiscovery = body, c.startDiscovery() // The connection may outlive the client.
 	conn := s.Conn
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn()
@@ -154,7 +154,8 @@ func (c *Client) Switch(ctx context.Context, address, protocol string) (net.Conn
 // switched is a connection that HTTP has left: what it read ahead is in the body.
 type switched struct {
 	net.Conn
-	body io.ReadWriteCloser
+	body          io.ReadWriteCloser
+	stopDiscovery func()
 }
 
 // Read implements net.Conn.
@@ -164,20 +165,16 @@ func (s *switched) Read(p []byte) (int, error) { return s.body.Read(p) }
 func (s *switched) Write(p []byte) (int, error) { return s.body.Write(p) }
 
 // Close implements net.Conn.
-func (s *switched) Close() error { return s.body.Close() }
-
-// Local tells whether the server is on this machine, as far as its address says.
-func (c *Client) Local() bool {
-	u, err := url.Parse(c.base)
-	if err != nil || c.unix {
-		return c.unix
-	}
-	ip := net.ParseIP(u.Hostname())
-	return u.Hostname() == "localhost" || ip != nil && ip.IsLoopback()
+func (s *switched) Close() error {
+	defer s.stopDiscovery()
+	return s.body.Close()
 }
 
+// Local reports whether the client was given one server, whose address is on this machine.
+func (c *Client) Local() bool { return len(c.servers) == 1 && c.servers[0].Local() }
+
 // WrapConnections has the client use what wrap makes of each connection, below TLS. Call it
-// before the first request.
+// before the first request, and only on a client from NewClient.
 func (c *Client) WrapConnections(wrap func(net.Conn) net.Conn) {
 	transport := c.http.Transport.(*http.Transport)
 	dial := transport.DialContext

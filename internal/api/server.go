@@ -82,6 +82,11 @@ type Options struct {
 	Mounts  []Mount      // what else is served under the same addresses
 	Console http.Handler // the console's page and what it consists of, for anybody; nil for none
 	Log     *slog.Logger
+
+	// Cluster is the cluster's ID, by which clients recognize its servers.
+	Cluster string
+	// IsPeerToken, if set, reports whether a bearer token is root's at another server.
+	IsPeerToken func(token string) bool
 }
 
 // Mount serves another protocol at a path, which ends in "/" for all below it.

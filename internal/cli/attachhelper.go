@@ -42,6 +42,7 @@ func (a *App) serveAttachment(cmd *cobra.Command, volume string, o AttachOptions
 		return fmt.Errorf("make %s: %w", AttachDir(), err)
 	}
 	blockdev.MarkIOFlusher()
+	a.RememberServers()
 	c, err := a.Dial()
 	if err != nil {
 		return err

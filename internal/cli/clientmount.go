@@ -12,6 +12,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/failover"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 	"github.com/atollstore/atoll/internal/textfile"
@@ -77,6 +79,12 @@ func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	defer signal.Stop(signals)
 	ctx = context.WithoutCancel(ctx)
+	a.RememberServers()
+	var connected atomic.Pointer[fuse.Mount] // It is nil while the mount connects.
+	ctx = failover.Resumable(ctx, func() bool {
+		m := connected.Load()
+		return m == nil || m.Journaled()
+	})
 	now, err := a.relay(ctx, req, nil)
 	if err != nil {
 		return err
@@ -89,6 +97,7 @@ func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 		return errors.Join(err, now.Abort())
 	}
 	for {
+		connected.Store(now)
 		select {
 		case <-now.Done():
 			return RemoveIfThere(clientLog(req.Dir))
@@ -99,6 +108,7 @@ func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 			continue
 		case <-now.Lost():
 		}
+		connected.Store(nil)
 		if paused, err := now.Pause(); err == nil {
 			resumed, err := a.resumeMount(ctx, req, paused, signals)
 			if err == nil {
@@ -211,6 +221,7 @@ func (a *App) relay(ctx context.Context, req *atollv1.MountRequest, uncovered *f
 		if err != nil {
 			return err
 		}
+		_ = c.Discover(ctx) // After an error, the connection asks again by itself.
 		readOnly := req.ReadOnly || strings.Contains(req.Name, "@")
 		if name, _ := fuse.Found(req.Dir, time.Second); name != "" {
 			flags, readOnly = fuse.Flags(req.Dir) // which mount -o remount may have changed

@@ -24,7 +24,8 @@ nodev unless root passes --flags suid,dev.
 
 On a machine without a server, name a remote one with --server and its
 credential with --token-file. A local background process then serves the mount
-until "atoll umount". To mount it again after a reboot, add it to /etc/fstab.
+until "atoll umount", and continues at another server if that one fails. To
+mount it again after a reboot, add it to /etc/fstab.
 
 Any Unix user can mount a file system as its owner, with --server and --user.
 Only that Unix user can enter the mount, and appears to own every file in it.

@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/failover"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 )
 
@@ -121,8 +122,8 @@ func (a *App) serverHere() bool {
 	if a.Server == "" {
 		return true
 	}
-	c, err := api.NewClient(a.Server, api.Credential{}, nil)
-	return err != nil || c.Local() // The caller gets the same error when it connects.
+	servers, err := failover.ParseList(a.Server, false)
+	return err != nil || len(servers) == 1 && servers[0].Local() // The caller gets the same error when it connects.
 }
 
 func (a *App) listMounts(cmd *cobra.Command) error {

@@ -35,7 +35,7 @@ func RunMountHelper(ctx context.Context, app *App, root *cobra.Command, args []s
 // helperArgs turns mount(8)'s arguments into those of "atoll mount".
 func helperArgs(args []string) ([]string, error) {
 	out := []string{"mount", "--quiet"}
-	var places, flags []string
+	var places, flags, servers []string
 	sloppy := false
 	for i := 0; i < len(args); i++ {
 		switch arg := args[i]; {
@@ -48,9 +48,13 @@ func helperArgs(args []string) ([]string, error) {
 					out = append(out, "--read-only")
 				case name == "remount":
 					out = append(out, "--remount")
-				case name == "server", name == "timeout", name == "token-file", name == "ca-file":
+				case name == "server":
+					servers = append(servers, value)
+				case name == "timeout", name == "token-file", name == "ca-file":
 					out = append(out, "--"+name, value)
 				case slices.Contains(ownToMount, name), strings.HasPrefix(name, "x-"), strings.HasPrefix(name, "X-"):
+				case len(servers) > 0 && name == o && strings.Contains(o, ":"): // This continues server=a,b.
+					servers = append(servers, o)
 				default:
 					flags = append(flags, o)
 				}
@@ -73,6 +77,9 @@ func helperArgs(args []string) ([]string, error) {
 	}
 	if sloppy { // what is not known is left out
 		flags = slices.DeleteFunc(flags, func(o string) bool { _, err := fuse.ParseFlags(o); return err != nil })
+	}
+	if len(servers) > 0 {
+		out = append(out, "--server", strings.ReplaceAll(strings.Join(servers, ","), `"`, ""))
 	}
 	if len(flags) > 0 {
 		out = append(out, "--flags", strings.Join(flags, ","))

@@ -55,10 +55,18 @@ func TestRevokeServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer open.Close()
+	withItsToken := func() error {
+		_, err := dialAPI(t, first.cfg.Listen, gate.home.Token).Cluster.GetConfig(t.Context(), &atollv1.GetConfigRequest{})
+		return err
+	}
+	eventually(t, "its token counts at another server", func() bool { return withItsToken() == nil })
 	end := time.Now()
 	key := first.logins.Keys.Issue(catalog.Medium{}, end)
 	if err := revoke(gate.home.ID()); err != nil {
 		t.Fatal(err)
+	}
+	if err := withItsToken(); !errors.Is(err, atoll.ErrDenied) {
+		t.Errorf("its token: %v", err)
 	}
 	_ = open.SetReadDeadline(time.Now().Add(patience))
 	if _, err := io.ReadAll(open); errors.Is(err, io.EOF) || err != nil && isTimeout(err) {

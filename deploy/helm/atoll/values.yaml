@@ -44,7 +44,7 @@ server:
   tolerations: []
 
 external:
-  # The API of a cluster outside, such as https://storage.example.com:7400.
+  # The API of a cluster outside, such as https://storage.example.com:7400. Separate several with commas.
   server: ""
 
 driver:

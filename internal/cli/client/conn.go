@@ -15,6 +15,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/failover"
 	"github.com/atollstore/atoll/internal/pki"
 	"github.com/atollstore/atoll/internal/textfile"
 )
@@ -26,6 +27,9 @@ type App struct {
 	Err io.Writer
 
 	shared *sharedClient // shared is set during OneConnection.
+
+	// Memory, if set, passes what one client has learned of the cluster's servers to the next.
+	Memory *failover.Memory
 
 	Server     string
 	TokenFile  string
@@ -46,7 +50,7 @@ type App struct {
 // AddFlags declares the global flags on the root command.
 func (a *App) AddFlags(root *cobra.Command) {
 	f := root.PersistentFlags()
-	f.StringVar(&a.Server, "server", envOr("ATOLL_SERVER", ""), "server address: unix:/path, host:port or URL; default: the local server (env ATOLL_SERVER)")
+	f.StringVar(&a.Server, "server", envOr("ATOLL_SERVER", ""), "server addresses, separated by commas: unix:/path, host:port or URL; default: the local server (env ATOLL_SERVER)")
 	f.StringVar(&a.TokenFile, "token-file", envOr("ATOLL_TOKEN_FILE", ""), "file with the credential for a server on TCP (env ATOLL_TOKEN_FILE, or ATOLL_TOKEN)")
 	f.StringVar(&a.user, "user", envOr("ATOLL_USER", ""), "act as this user instead of root; the password is read from ATOLL_PASSWORD or prompted for (env ATOLL_USER)")
 	f.StringVar(&a.passwordFile, "password-file", envOr("ATOLL_PASSWORD_FILE", ""), "file with the password of --user (env ATOLL_PASSWORD_FILE)")
@@ -95,6 +99,13 @@ func (a *App) Dial() (*api.Client, error) {
 	return dial(cred)
 }
 
+// RememberServers makes all later clients share what they learn, for a process that dials repeatedly.
+func (a *App) RememberServers() {
+	if a.Memory == nil {
+		a.Memory = failover.NewMemory(failover.Cluster{})
+	}
+}
+
 // dialer returns a function that connects to the selected server, and the token to use.
 func (a *App) dialer() (dial dialFunc, token string, err error) {
 	addr := a.Server
@@ -109,7 +120,7 @@ func (a *App) dialer() (dial dialFunc, token string, err error) {
 		}
 	}
 	token = os.Getenv("ATOLL_TOKEN")
-	if a.TokenFile != "" && !strings.HasPrefix(addr, "unix:") {
+	if a.TokenFile != "" && (!strings.HasPrefix(addr, "unix:") || failover.IsList(addr)) {
 		if token, err = textfile.ReadToken(a.TokenFile); err != nil {
 			return nil, "", fmt.Errorf("read token: %v: %w", err, atoll.ErrInvalid)
 		}
@@ -118,7 +129,7 @@ func (a *App) dialer() (dial dialFunc, token string, err error) {
 		}
 	}
 	var conf *tls.Config
-	if hash, ok := caHash(token); ok && strings.HasPrefix(addr, "https://") {
+	if hash, ok := caHash(token); ok && (strings.HasPrefix(addr, "https://") || failover.IsList(addr)) {
 		conf = pki.PinnedTLS(hash, nil)
 	}
 	if a.CAFile != "" {
@@ -126,7 +137,9 @@ func (a *App) dialer() (dial dialFunc, token string, err error) {
 			return nil, "", err
 		}
 	}
-	return func(cred api.Credential) (*api.Client, error) { return api.NewClient(addr, cred, conf) }, token, nil
+	return func(cred api.Credential) (*api.Client, error) {
+		return api.NewClusterClient(addr, cred, conf, a.Memory)
+	}, token, nil
 }
 
 // login returns the user to act as and the password, empty for none. On a terminal

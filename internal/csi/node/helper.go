@@ -46,6 +46,7 @@ func (s *Service) command(job Job) *exec.Cmd {
 // would break when the plugin exits.
 func (s *Service) startHelper(ctx context.Context, v *volume, job Job) ([]byte, error) {
 	job.Name, job.VolumeID, job.NodeID, job.Lock = v.Name, v.ID, s.o.NodeID, v.file(lockFile)
+	job.Cluster = s.o.Cluster.API.Learned()
 	output, err := os.Create(v.file(outputFile))
 	if err != nil {
 		return nil, err

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/failover"
 )
 
 // These are the kinds of jobs. A helper prints one line when its job has taken effect.
@@ -38,6 +39,9 @@ type Job struct {
 	Flags    string        `json:"flags,omitempty"`
 	ReadOnly bool          `json:"readOnly,omitempty"`
 	Timeout  time.Duration `json:"timeout,omitempty"` // Timeout limits a request's wait for the cluster, or a freeze.
+
+	// Cluster lets a helper start while the servers of its environment are down.
+	Cluster failover.Cluster `json:"cluster,omitzero"`
 
 	// BeginJob uses the fields below.
 	HostPID     int      `json:"hostPID,omitempty"`

@@ -3,8 +3,10 @@ package curve
 import (
 	"context"
 	"net/http"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/frontend"
 	"github.com/atollstore/atoll/internal/gateway/curve"
 )
@@ -37,7 +39,8 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	o := curve.Options{
 		Backend: env.Control, Cluster: env.Catalog.State().Cluster.ID.String(), RootPassword: c.RootPassword,
 		PreciseOpen: c.PreciseOpen, DefaultLimits: c.DefaultLimits,
-		Log: env.Log, Metrics: curve.NewMetrics(env.Registry),
+		Servers: func() []string { return gateways(env.Catalog.State()) },
+		Log:     env.Log, Metrics: curve.NewMetrics(env.Registry),
 	}
 	if c.AnySizes {
 		o.Sizes = curve.AnySizes()
@@ -51,4 +54,15 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		env.Route(api.Mount{Path: path, TCP: tcp, Unix: g})
 	}
 	return nil
+}
+
+// gateways returns the API addresses of the running gateways.
+func gateways(st *catalog.State) (addrs []string) {
+	for _, p := range st.Processes {
+		if slices.Contains(p.Roles, "gateway") {
+			addrs = append(addrs, p.API)
+		}
+	}
+	slices.Sort(addrs)
+	return addrs
 }

@@ -68,6 +68,8 @@ type Options struct {
 	Backend Backend
 	// Cluster is the cluster's id, which clients ask for.
 	Cluster string
+	// Servers, if set, returns the API addresses at which clients can continue.
+	Servers func() []string
 	// RootPassword is root's while the cluster's user root has none of its own
 	// (DefaultRootPassword).
 	RootPassword string
@@ -144,6 +146,7 @@ type call struct {
 	FileID      uint64 `json:"file_id"`
 	Session     string `json:"session"`
 	Precise     bool   `json:"precise"`
+	Discover    bool   `json:"discover"` // Discover asks for Cluster and Servers in the reply.
 
 	Throttle    string `json:"throttle"` // IOPS_TOTAL …
 	Limit       int64  `json:"limit"`
@@ -170,6 +173,7 @@ type reply struct {
 	Files    []File   `json:"files,omitempty"`
 	Cluster  string   `json:"cluster,omitempty"`
 	Poolsets []string `json:"poolsets,omitempty"`
+	Servers  []string `json:"servers,omitempty"`
 }
 
 // maxBody bounds a request.
@@ -227,6 +231,9 @@ func (g *Gateway) serveCall(r *http.Request, fn callFunc, strict bool, out *repl
 	defer cancel()
 	if g.authenticate(ctx, in) == nil { // the call reports a failure, in its place among Curve's checks
 		ctx = actingAs(ctx, in.Owner)
+		if in.Discover && g.o.Servers != nil {
+			out.Cluster, out.Servers = dashed(g.o.Cluster), g.o.Servers()
+		}
 	}
 	err := fn(g, ctx, in, out)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) && CodeOf(err) != OK {

@@ -115,6 +115,9 @@ func (m *Mount) pause() {
 	})
 }
 
+// Journaled reports whether the mount's journal is complete, which it needs to outlive its connection.
+func (m *Mount) Journaled() bool { return m.journal.active() && m.journal.header.gap.Load() == 0 }
+
 // endsWithin reports whether the mount is released or lost before a time has passed.
 func (m *Mount) endsWithin(limit time.Duration) bool {
 	select {

@@ -3,6 +3,7 @@ package nbd
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/host"
@@ -15,6 +16,9 @@ import (
 type Pool struct {
 	clients []*Client
 	next    atomic.Uint32
+
+	supervisor     sync.WaitGroup
+	stopSupervisor context.CancelFunc // stopSupervisor is nil without Supervise.
 }
 
 // Open connects to an export with up to conns connections, one if the server
@@ -94,6 +98,10 @@ func (p *Pool) Status(ctx context.Context, name string, off, n int64, fn func(n 
 
 // Close closes all connections.
 func (p *Pool) Close() error {
+	if p.stopSupervisor != nil {
+		p.stopSupervisor()
+		p.supervisor.Wait()
+	}
 	var errs []error
 	for _, c := range p.clients {
 		errs = append(errs, c.Close())

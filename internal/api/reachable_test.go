@@ -1,13 +1,18 @@
-package atoll
+package api
 
-import "testing"
+import (
+	"strings"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/failover"
+)
 
 // An address that a server tells is used only if it means the same from here.
 func TestReachable(t *testing.T) {
-	here, far := &Client{local: true}, &Client{host: "10.1.2.3"}
-	loop := &Client{local: true, host: "127.0.0.1"}
+	here, far := failover.Address{Socket: "/run/api"}, failover.Address{URL: "https://10.1.2.3:7400"}
+	loop := failover.Address{URL: "http://127.0.0.1:7400"}
 	for _, x := range []struct {
-		c         *Client
+		origin    failover.Address
 		uri, want string
 	}{
 		{here, "nbd+unix:///disk?socket=/run/x", "nbd+unix:///disk?socket=/run/x"},
@@ -18,11 +23,9 @@ func TestReachable(t *testing.T) {
 		{far, "nbds://0.0.0.0:9/disk", "nbds://10.1.2.3:9/disk"}, {far, "nbd://[::]/disk", "nbd://10.1.2.3/disk"},
 		{here, "nbd://0.0.0.0:9/disk", "nbd://0.0.0.0:9/disk"},
 		{far, "nbd://storage1/disk", "nbd://storage1/disk"}, {here, "nbd://storage1:5/disk", "nbd://storage1:5/disk"},
-		{here, "http://x/", ""},
 	} {
-		a, ok := x.c.reachable(x.uri)
-		if got := a.String(); ok != (x.want != "") || ok && got != x.want {
-			t.Errorf("%s from %q (local %v): %q %v, want %q", x.uri, x.c.host, x.c.local, got, ok, x.want)
+		if got := strings.Join(reachable(x.origin, []string{x.uri}), " "); got != x.want {
+			t.Errorf("%s from %v: %q, want %q", x.uri, x.origin, got, x.want)
 		}
 	}
 }

@@ -1,0 +1,63 @@
+package api
+
+import (
+	"errors"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	rpcs "github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/failover"
+)
+
+func TestOnlyReadsAreRepeated(t *testing.T) {
+	for request, want := range map[string]bool{
+		"POST " + rpcs.VolumeServiceGetVolumeProcedure: true, "POST " + rpcs.VersionServiceDiffProcedure: true, "GET /fs/a/b": true,
+		"POST " + rpcs.VersionServiceCreateVersionProcedure: false, "POST " + rpcs.VolumeServiceCheckVolumeProcedure: false,
+		"POST /fs/a/GetVolume": false, "PUT /fs/a/b": false, "DELETE /fs/a/b": false,
+	} {
+		method, path, _ := strings.Cut(request, " ")
+		if got := onlyReads(httptest.NewRequest(method, path, nil)); got != want {
+			t.Errorf("%s is repeatable: %v", request, got)
+		}
+	}
+}
+
+// Calls and streams move to a learned server, but calls about one server do not.
+func TestClusterClient(t *testing.T) {
+	first, _, _ := serve(t, Options{Backend: &fakeBackend{}, Token: "other", Cluster: "ours"})
+	second, _, _ := serve(t, Options{Backend: &fakeBackend{}, Token: "secret", Cluster: "ours"})
+	dial := func(addrs string) *Client {
+		known := failover.Cluster{ID: "ours", Servers: []failover.Address{{URL: second.URL}}}
+		c, err := NewClusterClient(addrs, Credential{Token: "secret"}, nil, failover.NewMemory(known))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.stopDiscovery() // The backend has no status.
+		t.Cleanup(c.Close)
+		return c
+	}
+	c := dial(first.URL)
+	if e, err := c.Names.GetEntry(t.Context(), &atollv1.GetEntryRequest{Path: "x"}); e.GetPath() != "x" {
+		t.Errorf("call: %v, %v", e, err)
+	}
+	if _, err := c.Cluster.AddDisk(t.Context(), &atollv1.AddDiskRequest{}); !errors.Is(err, atoll.ErrDenied) {
+		t.Errorf("add a disk to the first server: %v", err)
+	}
+	c = dial(first.URL + "," + second.URL)
+	if _, err := c.Cluster.AddDisk(t.Context(), &atollv1.AddDiskRequest{}); !errors.Is(err, atoll.ErrInvalid) {
+		t.Errorf("add a disk to any server: %v", err)
+	}
+	in, err := c.Versions.Diff(t.Context(), &atollv1.DiffRequest{From: "bad"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer in.Close()
+	for in.Receive() {
+	}
+	if !errors.Is(in.Err(), atoll.ErrConflict) {
+		t.Errorf("stream: %v", in.Err())
+	}
+}
