@@ -99,6 +99,9 @@ func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 			continue
 		}
 		if l.pool, err = nbd.Open(ctx, a.Beside(name).String(), c.o.Connections, nbd.DialOptions{TLS: c.api.TLS(), GreetTimeout: greetTimeout}); err == nil {
+			if !c.api.Fencing() {
+				return l, nil
+			}
 			l.pool.Supervise(func(ctx context.Context) ([]string, error) {
 				now, err := c.api.Volumes.GetVolume(ctx, request)
 				return now.GetUrls(), err

@@ -29,6 +29,7 @@ type file struct {
 	mu struct {
 		sync.Mutex // held for memory work only
 		urls       []string
+		fencing    bool
 		session    string
 		size       int64
 		pool       *nbd.Pool // nil while there is no connection
@@ -61,7 +62,7 @@ func (f *file) locate() error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.mu.urls, f.mu.session, f.mu.size = a.URLs, a.Session, a.Length
+	f.mu.urls, f.mu.session, f.mu.size, f.mu.fencing = a.URLs, a.Session, a.Length, a.fencing
 	return nil
 }
 
@@ -89,7 +90,7 @@ func (f *file) connection(ctx context.Context) (*nbd.Pool, error) {
 		return nil, ctx.Err()
 	}
 	f.mu.Lock()
-	pool, urls, closed := f.mu.pool, f.mu.urls, f.mu.closed
+	pool, urls, closed, fencing := f.mu.pool, f.mu.urls, f.mu.closed, f.mu.fencing
 	f.mu.Unlock()
 	if closed {
 		return nil, fail(BadFD, "the file was closed")
@@ -100,7 +101,9 @@ func (f *file) connection(ctx context.Context) (*nbd.Pool, error) {
 	err := errors.New("the server reported no address")
 	for _, u := range urls {
 		if pool, err = nbd.Open(ctx, u, connections, nbd.DialOptions{TLS: f.s.c.dataTLS, GreetTimeout: greetTimeout}); err == nil {
-			pool.Supervise(f.addresses)
+			if fencing {
+				pool.Supervise(f.addresses)
+			}
 			break
 		}
 	}

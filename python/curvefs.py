@@ -1005,6 +1005,7 @@ class _Shared(object):
         if answer["code"]:
             raise _Failure(-answer["code"], answer.get("message", ""))
         self._learn(addr, answer)
+        answer["fencing"] = bool(resp.getheader("Atoll-Fencing"))
         return answer
 
 
@@ -1023,13 +1024,14 @@ class _File(object):
         self.closed = False
         self.session = ""
         self.urls = ()
+        self.fencing = False  # The cluster keeps a server that was left from writing later.
         self.size = 0
 
     def open(self, precise=False):
         answer = self.client._shared().call("open", dict(self.cred, path=self.path, precise=precise))
         self.session = answer["session"]
         self.urls = [str(u) for u in answer["urls"]]
-        self.size = answer["length"]
+        self.size, self.fencing = answer["length"], answer["fencing"]
 
     def connect(self, timeout=None):
         """A new connection, to the first address that works."""
@@ -1044,7 +1046,8 @@ class _File(object):
                 continue
             if conn.size > self.size:
                 self.size = conn.size
-            self.client._shared().supervise(conn, self)
+            if self.fencing:
+                self.client._shared().supervise(conn, self)
             return conn
         raise _Broken(why)
 

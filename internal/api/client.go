@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"connectrpc.com/connect"
 
@@ -47,6 +48,8 @@ type Client struct {
 	// Only NewClusterClient sets the next two.
 	failover      *failover.Transport
 	stopDiscovery func()
+
+	fencing *atomic.Bool
 
 	opts    []connect.ClientOption
 	invoked *sync.Map // by procedure, the *connect.Client of Invoke
@@ -118,6 +121,7 @@ func newClient(tr http.RoundTripper, servers []failover.Address, cred Credential
 		Insight:  atollv1connect.NewInsightServiceClient(hc, base, opts...),
 		Demo:     atollv1connect.NewDemoServiceClient(hc, base, opts...),
 		http:     hc, base: base, cred: cred, servers: servers, tls: tlsConf, opts: opts, invoked: new(sync.Map),
+		fencing: new(atomic.Bool),
 	}
 	return c
 }
@@ -201,6 +205,9 @@ func (i clientInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		resp, err := next(ctx, req)
 		if err != nil {
 			return nil, received(ctx, err)
+		}
+		if req.Spec().Procedure == atollv1connect.VolumeServiceGetVolumeProcedure {
+			i.c.fencing.Store(resp.Header().Get(failover.FencingHeader) != "")
 		}
 		i.c.observe(resp)
 		return resp, nil

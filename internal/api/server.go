@@ -87,6 +87,8 @@ type Options struct {
 	Cluster string
 	// IsPeerToken, if set, reports whether a bearer token is root's at another server.
 	IsPeerToken func(token string) bool
+	// Fencing, if set, reports whether to send failover.FencingHeader.
+	Fencing func() bool
 }
 
 // Mount serves another protocol at a path, which ends in "/" for all below it.
@@ -141,7 +143,7 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 			public.Handle(m.Path, admitPages(m))
 		}
 	}
-	return refuseTricks(public), refuseTricks(private)
+	return refuseTricks(announceFencing(o, public)), refuseTricks(announceFencing(o, private))
 }
 
 // refuseTricks refuses addresses with "." or ".." in them: the mux would send their

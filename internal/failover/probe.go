@@ -16,6 +16,10 @@ import (
 // ClusterHeader carries the cluster's ID in an answer to /healthz.
 const ClusterHeader = "Atoll-Cluster"
 
+// FencingHeader comes with a volume's addresses if every server can be fenced as a gateway. A server of release 0.2.0
+// cannot: when it wakes, it forwards old writes to a writethrough volume, so its clients must not have gone on.
+const FencingHeader = "Atoll-Fencing"
+
 const (
 	// freshFor is how long a probe's answer is trusted.
 	freshFor = time.Second

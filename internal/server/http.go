@@ -19,7 +19,7 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 	b := s.control
 	o := api.Options{Backend: b, Token: s.home.Token, Log: s.log, Mounts: s.routes, Console: web.Handler(),
 		Metrics: health.MetricsHandler(s.reg, s.cfg.PrivateMetrics)}
-	o.Cluster, o.IsPeerToken = s.cluster.ID.String(), s.membership.IsPeerToken
+	o.Cluster, o.IsPeerToken, o.Fencing = s.cluster.ID.String(), s.membership.IsPeerToken, s.allFence
 	if s.opts.Faults {
 		o.Demo = b
 	}
@@ -46,6 +46,18 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 		s.serveHTTP(l, unix)
 	}
 	return nil
+}
+
+// fencingLevel is the format level of the first release whose gateways can be fenced.
+const fencingLevel = 6
+
+func (s *Server) allFence() bool {
+	for _, p := range s.cat.State().Processes {
+		if p.Level < fencingLevel {
+			return false
+		}
+	}
+	return true
 }
 
 // serveHTTP serves h on l until Stop.

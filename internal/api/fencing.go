@@ -1,0 +1,22 @@
+package api
+
+import (
+	"net/http"
+
+	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
+	"github.com/atollstore/atoll/internal/failover"
+)
+
+// announceFencing adds failover.FencingHeader to the answers that tell a volume's addresses.
+func announceFencing(o Options, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		locates := r.URL.Path == atollv1connect.VolumeServiceGetVolumeProcedure || r.URL.Path == "/curve/v1/open"
+		if locates && o.Fencing != nil && o.Fencing() {
+			w.Header().Set(failover.FencingHeader, "1")
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// Fencing reports whether the last answer to GetVolume had failover.FencingHeader.
+func (c *Client) Fencing() bool { return c.fencing.Load() }
