@@ -3,6 +3,7 @@ package cbd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -15,6 +16,8 @@ const (
 	blockBytes = 4096
 	// connections is how many each open file uses.
 	connections = 2
+	// greetTimeout is how long a server may take to greet a new connection.
+	greetTimeout = 10 * time.Second
 )
 
 // file is an open volume.
@@ -26,6 +29,7 @@ type file struct {
 	mu struct {
 		sync.Mutex // held for memory work only
 		urls       []string
+		fencing    bool
 		session    string
 		size       int64
 		pool       *nbd.Pool // nil while there is no connection
@@ -58,8 +62,17 @@ func (f *file) locate() error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.mu.urls, f.mu.session, f.mu.size = a.URLs, a.Session, a.Length
+	f.mu.urls, f.mu.session, f.mu.size, f.mu.fencing = a.URLs, a.Session, a.Length, a.fencing
 	return nil
+}
+
+// addresses returns where the volume is served now, and keeps no session.
+func (f *file) addresses(ctx context.Context) ([]string, error) {
+	a, err := f.s.callContext(ctx, "open", f.ask(question{}))
+	if err == nil {
+		_, _ = f.s.callContext(ctx, "close", f.ask(question{Session: a.Session})) // The server forgets it by itself.
+	}
+	return a.URLs, err
 }
 
 // ask fills in the path and who asks.
@@ -77,7 +90,7 @@ func (f *file) connection(ctx context.Context) (*nbd.Pool, error) {
 		return nil, ctx.Err()
 	}
 	f.mu.Lock()
-	pool, urls, closed := f.mu.pool, f.mu.urls, f.mu.closed
+	pool, urls, closed, fencing := f.mu.pool, f.mu.urls, f.mu.closed, f.mu.fencing
 	f.mu.Unlock()
 	if closed {
 		return nil, fail(BadFD, "the file was closed")
@@ -87,9 +100,15 @@ func (f *file) connection(ctx context.Context) (*nbd.Pool, error) {
 	}
 	err := errors.New("the server reported no address")
 	for _, u := range urls {
-		if pool, err = nbd.Open(ctx, u, connections, nbd.DialOptions{TLS: f.s.c.dataTLS}); err == nil {
+		if pool, err = nbd.Open(ctx, u, connections, nbd.DialOptions{TLS: f.s.c.dataTLS, GreetTimeout: greetTimeout}); err == nil {
+			if fencing {
+				pool.Supervise(f.addresses)
+			}
 			break
 		}
+	}
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil { // Only the greeting has timed out.
+		err = fmt.Errorf("%v: %w", err, atoll.ErrUnreachable)
 	}
 	if err != nil {
 		return nil, err

@@ -82,6 +82,13 @@ type Options struct {
 	Mounts  []Mount      // what else is served under the same addresses
 	Console http.Handler // the console's page and what it consists of, for anybody; nil for none
 	Log     *slog.Logger
+
+	// Cluster is the cluster's ID, by which clients recognize its servers.
+	Cluster string
+	// IsPeerToken, if set, reports whether a bearer token is root's at another server.
+	IsPeerToken func(token string) bool
+	// Fencing, if set, reports whether to send failover.FencingHeader.
+	Fencing func() bool
 }
 
 // Mount serves another protocol at a path, which ends in "/" for all below it.
@@ -136,7 +143,7 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 			public.Handle(m.Path, admitPages(m))
 		}
 	}
-	return refuseTricks(public), refuseTricks(private)
+	return refuseTricks(announceFencing(o, public)), refuseTricks(announceFencing(o, private))
 }
 
 // refuseTricks refuses addresses with "." or ".." in them: the mux would send their
