@@ -30,6 +30,7 @@ var layers = map[string]int{
 	"internal/kv":     2,
 	"internal/lua":    2,
 	"internal/pki":    2,
+	"internal/mux":    2,
 	"internal/qos":    2,
 	"internal/value":  2,
 
