@@ -12,10 +12,14 @@ import (
 
 // databaseRows are tests of redis-benchmark; the depth is that of a pipeline.
 var databaseRows = []workload{
-	{name: "SET", pattern: "set", depth: 1, goals: []rowGoal{rateGoal("redis", 0.9)}},
-	{name: "SET pipelined", pattern: "set", depth: 16, goals: []rowGoal{rateGoal("redis", 0.9)}},
-	{name: "GET", pattern: "get", depth: 1, goals: []rowGoal{rateGoal("redis", 0)}},
-	{name: "GET pipelined", pattern: "get", depth: 16, goals: []rowGoal{rateGoal("redis", 0)}},
+	{name: "SET", pattern: "set", depth: 1, gatewayGoal: 0.6, goals: []rowGoal{rateGoal("redis", 0.9)}},
+	{name: "SET pipelined", pattern: "set", depth: 16, gatewayGoal: 0.7, goals: []rowGoal{rateGoal("redis", 0.9)}},
+	{name: "GET", pattern: "get", depth: 1, gatewayGoal: 0.6, goals: []rowGoal{rateGoal("redis", 0)}},
+	{name: "GET pipelined", pattern: "get", depth: 16, gatewayGoal: 0.7, goals: []rowGoal{rateGoal("redis", 0)}},
+	{name: "shared SET", pattern: "set", depth: 1, gatewayGoal: 0.6, clients: 10},
+	{name: "shared SET pipelined", pattern: "set", depth: 16, gatewayGoal: 0.7, clients: 10},
+	{name: "shared GET", pattern: "get", depth: 1, gatewayGoal: 0.6, clients: 10},
+	{name: "shared GET pipelined", pattern: "get", depth: 16, gatewayGoal: 0.7, clients: 10},
 }
 
 // database measures 50 clients of a database on three servers and in one process,
@@ -30,7 +34,7 @@ func (b *versionsBench) database(ctx context.Context) error {
 		three, one := &databaseSetup{run: r, layout: v.layout(3)}, &databaseSetup{run: r, layout: v.layout(1)}
 		targets = append(targets, three.target("three"+v.suffix, 0), three.target("gateway"+v.suffix, 1), one.target("one"+v.suffix, 0))
 	}
-	return r.measureAll(ctx, append(targets, target{name: "redis", start: r.startRedis}))
+	return r.measureAll(ctx, append(targets, target{name: "redis", takes: func(row workload) bool { return row.clients == 0 }, start: r.startRedis}))
 }
 
 func (r *comparison) keyCount() int { return int(max(redisKeys/r.scale, 1)) }
@@ -55,7 +59,8 @@ type databaseSetup struct {
 // target returns a target whose clients connect to the given server. Server 0 is the primary.
 func (s *databaseSetup) target(name string, server int) target {
 	r := s.run
-	return target{name: name, atoll: true, space: clusterSpace(0), start: func(ctx context.Context) (_ measureFunc, err error) {
+	takes := func(row workload) bool { return row.clients == 0 || s.layout.servers > 1 }
+	return target{name: name, atoll: true, takes: takes, space: clusterSpace(0), start: func(ctx context.Context) (_ measureFunc, err error) {
 		if s.filled == nil {
 			s.layout.redis = true
 			if s.filled, err = r.keep(ctx, s.layout); err != nil {
@@ -66,6 +71,7 @@ func (s *databaseSetup) target(name string, server int) target {
 			}
 		}
 		measure := r.redisMeasure(s.filled.servers[server].redisPort(), s.filled.pids()...)
+		measure = r.withResidents(s.filled.primary().redisPort(), measure)
 		return func(ctx context.Context, row workload, during time.Duration) (sample, error) {
 			return r.onMedium(ctx, s.filled, "db0", name, row, during, measure)
 		}, nil
