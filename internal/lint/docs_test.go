@@ -32,6 +32,8 @@ var formats = []struct{ title, file string }{
 	{"Mounts: between relay and primary", "internal/gateway/fuse/control.go"},
 	{"Databases: the index", "internal/medium/db/format.go"},
 	{"Databases: Atoll's own payload of DUMP", "internal/gateway/resp/dump.go"},
+	{"Databases: between gateway and primary", "internal/gateway/resp/muxdial.go"},
+	{"Databases: frames of a link", "internal/mux/format.go"},
 	{"MiMei: files named by their contents", "internal/gateway/mimei/mac.go"},
 	{"MiMei: references", "internal/gateway/mimei/refs.go"},
 	{"MiMei: media in the trash", "internal/gateway/mimei/trash.go"},

@@ -98,9 +98,14 @@ func (s *Frontend) peers() (map[string]*resp.Elsewhere, <-chan struct{}) {
 	servers, changed := s.env.Router.Servers()
 	peers := make(map[string]*resp.Elsewhere, len(servers))
 	for _, r := range servers {
-		peers[fmt.Sprint(r.Process.Wire, r.Process.Started.UnixNano())] = &resp.Elsewhere{Connect: r.Dialer(ALPN)}
+		peers[serverID(r)] = &resp.Elsewhere{Connect: r.Dialer(ALPN)}
 	}
 	return peers, changed
+}
+
+// serverID names one run of a server.
+func serverID(r *route.Remote) string {
+	return fmt.Sprint(r.Process.Wire, r.Process.Started.UnixNano())
 }
 
 // listenRedis listens for clients of Redis. It returns nil if this server has no Redis port.
@@ -168,7 +173,7 @@ func (s *Frontend) openForRedis(ctx context.Context, user, name string, create b
 		return none, err
 	}
 	if remote != nil {
-		return none, &resp.Elsewhere{Connect: remote.Dialer(ALPN)}
+		return none, &resp.Elsewhere{Connect: remote.Dialer(ALPN), Server: serverID(remote)}
 	}
 	d := local.Engine.(*db.DB)
 	opened := resp.Database{DB: d, Writer: !d.ReadOnly(), Leave: local.Leave, Access: access}

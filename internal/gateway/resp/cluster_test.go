@@ -84,7 +84,7 @@ func (c *cluster) join() {
 	}
 	if name != "0" {
 		o.Open = func(context.Context, string, string, bool) (resp.Database, error) {
-			return resp.Database{}, &resp.Elsewhere{Connect: c.connectPrimary}
+			return resp.Database{}, c.primary()
 		}
 	}
 	ln, peer := c.listen()
@@ -97,6 +97,16 @@ func (c *cluster) join() {
 	c.addrs, c.peers[name] = append(c.addrs, addr), peer
 	close(c.changed)
 	c.changed = make(chan struct{})
+}
+
+// primary returns the result of a lookup. Sessions share a link, unless the test intercepts the next connection.
+func (c *cluster) primary() *resp.Elsewhere {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.next != nil || c.gate != nil {
+		return &resp.Elsewhere{Connect: c.connectPrimary}
+	}
+	return &resp.Elsewhere{Connect: c.peers["0"].Connect, Server: "0"}
 }
 
 func (c *cluster) connectPrimary(ctx context.Context) (net.Conn, error) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/mux"
 )
 
 // Limits of replies that a client does not take.
@@ -41,6 +42,8 @@ type conn struct {
 	owedFrom  int       // where in out that begins
 	admission admission // of the command that runs
 	silent    bool      // its reply is not wanted
+
+	muxed *mux.Stream // muxed replaces the socket of a session on a gateway's link (muxserve.go).
 
 	parser parser
 	out    []byte
@@ -153,7 +156,7 @@ func (c *conn) goOn() {
 	if !c.more {
 		return
 	}
-	n, errno := sysRead(c.fd, c.l.buf)
+	n, errno := c.readTransport(c.l.buf)
 	switch {
 	case errno == syscall.EAGAIN:
 		c.more = false
@@ -299,7 +302,7 @@ func (c *conn) comeBack() {
 // since. Under steady writes a subscriber always has newer messages to wait for.
 func (c *conn) sendDurable() {
 	for !c.closed && !c.cut && c.sent < c.owedFrom {
-		n, errno := sysWrite(c.fd, c.out[c.sent:c.owedFrom])
+		n, errno := c.writeTransport(c.out[c.sent:c.owedFrom])
 		if errno != 0 {
 			break // flush retries, and handles the error
 		}
@@ -367,7 +370,7 @@ func (c *conn) flush() {
 		return
 	}
 	for from := c.sent; !c.closed && c.sent < len(c.out); {
-		n, errno := sysWrite(c.fd, c.out[c.sent:])
+		n, errno := c.writeTransport(c.out[c.sent:])
 		if errno == syscall.EAGAIN {
 			c.adjustClaim(c.sent > from)
 			if over := len(c.out) - c.sent - outClose; over > 0 && c.subs.count() > 0 || over > c.parser.limit.bulk {
@@ -411,22 +414,15 @@ func (c *conn) close() {
 	c.cancelSwap()
 	c.endTransfers()
 	c.releaseMemory()
-	delete(c.l.conns, c.fd)
-	unix.Close(c.fd) // which takes it off epoll
+	delete(c.l.conns, c.key())
+	c.closeTransport()
 	c.l.s.closed(c)
 }
 
 // leaveFor lets a goroutine work for the connection; what it returns runs in the
 // loop, to reply.
 func (c *conn) leaveFor(work func() func()) {
-	var marks []mark
-	if c.in { // replies to what was before may leave
-		c.l.leave()
-		c.in = false
-		c.l.round.conns = slices.DeleteFunc(c.l.round.conns, func(o *conn) bool { return o == c })
-		marks = c.l.round.marksOf(c)
-	}
-	c.away = true
+	marks := c.goAway()
 	base, settles := c.base, c.takesPushes && c.used[0] != nil
 	c.l.wg.Go(func() {
 		var then func()
@@ -438,34 +434,51 @@ func (c *conn) leaveFor(work func() func()) {
 			then = work()
 		}
 		c.l.post(func() {
-			if c.away, c.takesPushes = false, false; c.closed {
-				return
-			}
-			if err != nil {
+			if err == nil {
+				c.endAway(then)
+			} else if c.away, c.takesPushes = false, false; !c.closed {
 				c.retract(base, err)
 				c.settled()
 				c.join()
-				return
 			}
-			defer c.survive()
-			c.settled()
-			c.comeBack()
-			c.join() // first, for what follows is taken back if the round fails
-			from, forwarded := len(c.out), c.far != nil && len(c.far.starts) > 0
-			if then(); c.silent && !forwarded {
-				c.out = c.out[:from]
-			}
-			if c.in && c.used[0] == nil { // the work is done and its reply stands
-				c.base = len(c.out)
-			}
-			if c.tracker != nil && c.tracker.target == nil { // it may be away again before the round ends
-				c.tracker.push()
-			}
-			c.sendFar()
-			c.join()
-			c.goOn()
 		})
 	})
+}
+
+// goAway takes the connection out of the round, and returns the marks that its replies wait for.
+func (c *conn) goAway() (marks []mark) {
+	if c.in { // replies to what was before may leave
+		c.l.leave()
+		c.in = false
+		c.l.round.conns = slices.DeleteFunc(c.l.round.conns, func(o *conn) bool { return o == c })
+		marks = c.l.round.marksOf(c)
+	}
+	c.away = true
+	return marks
+}
+
+// endAway lets then reply to a connection whose earlier replies are durable, and continues with its input.
+func (c *conn) endAway(then func()) {
+	if c.away, c.takesPushes = false, false; c.closed {
+		return
+	}
+	defer c.survive()
+	c.settled()
+	c.comeBack()
+	c.join() // first, for what follows is taken back if the round fails
+	from, forwarded := len(c.out), c.far != nil && len(c.far.starts) > 0
+	if then(); c.silent && !forwarded {
+		c.out = c.out[:from]
+	}
+	if c.in && c.used[0] == nil { // the work is done and its reply stands
+		c.base = len(c.out)
+	}
+	if c.tracker != nil && c.tracker.target == nil { // it may be away again before the round ends
+		c.tracker.push()
+	}
+	c.sendFar()
+	c.join()
+	c.goOn()
 }
 
 // sysRead and sysWrite are for sockets that never block, so they need not tell the

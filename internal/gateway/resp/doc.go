@@ -21,7 +21,8 @@
 // turn of its database meanwhile, and the loop serves the others (luajobs.go).
 //
 // Commands on a database with a remote primary are forwarded (far.go). A client whose command may wait
-// there is not away but blocked (remotewait.go).
+// there is not away but blocked (remotewait.go). The sessions that a server forwards to one primary share a
+// connection (muxdial.go), which both loops write once a round (muxforward.go, muxserve.go).
 //
 // Messages cross servers on links (links.go, relay.go): a server subscribes at each of the
 // others to what its own clients have subscribed to.

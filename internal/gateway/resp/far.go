@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/mux"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
@@ -30,6 +31,9 @@ import (
 type Elsewhere struct {
 	// Connect makes a connection that the other server's ServePeers accepts as a *tls.Conn.
 	Connect func(ctx context.Context) (net.Conn, error)
+	// Server names that server, and changes when it restarts. Sessions with the same Server share one
+	// connection. If it is empty, each has its own.
+	Server string
 
 	local *Server // local replaces Connect for a server in this process.
 }
@@ -64,7 +68,9 @@ type guest struct {
 	Proto int    `json:"proto"`
 	Link  bool   `json:"link,omitempty"`  // for the subscribers of the user (links.go)
 	Waits bool   `json:"waits,omitempty"` // it wants to know when a command waits (remotewait.go)
+	Mux   int    `json:"mux,omitempty"`   // Mux offers a link of this version instead (muxdial.go).
 
+	shared   bool     // The session may be a stream of a link.
 	tracking [][]byte // the first request, if the client tracks keys
 }
 
@@ -72,9 +78,15 @@ type guest struct {
 // the loop, the rest of whoever works for the client.
 type far struct {
 	primary *Elsewhere
-	nc      net.Conn
+	nc      io.ReadWriteCloser
 	r       *bufio.Reader
 	wait    *remoteWait // nil unless a blocking request is under way
+
+	socket    net.Conn    // socket is nc, if the session has a connection of its own.
+	stream    *mux.Stream // stream is nc, if the session is on a link.
+	onReplies func()      // onReplies calls takeReplies, and is allocated once.
+	sent      bool        // The primary may have the request, so it must not be written again.
+	sentAt    time.Time
 
 	// Of a session that tracks keys (remotetracking.go); else nil.
 	replies chan []byte
@@ -114,7 +126,7 @@ func (s *Server) openAnywhere(life context.Context, g guest, create bool) (o ope
 		if !errors.As(err, &there) {
 			return o, nil, err
 		}
-		if f, err = there.begin(ctx, g); err == nil {
+		if f, err = s.beginSession(ctx, there, g); err == nil {
 			context.AfterFunc(life, func() { _ = f.nc.Close() })
 			return o, f, nil
 		}
@@ -149,7 +161,7 @@ func (e *Elsewhere) begin(ctx context.Context, g guest) (*far, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &far{primary: e, nc: nc, r: bufio.NewReaderSize(nc, readSize)}
+	f := &far{primary: e, nc: nc, socket: nc, r: bufio.NewReaderSize(nc, readSize)}
 	if g.tracking != nil {
 		err = f.beginTracking(ctx, g.tracking)
 	}
@@ -159,9 +171,14 @@ func (e *Elsewhere) begin(ctx context.Context, g guest) (*far, error) {
 // readGuest reads what begin has sent.
 func readGuest(r *bufio.Reader) (g guest, err error) {
 	line, err := r.ReadSlice('\n')
-	if err == nil {
-		err = json.Unmarshal(line, &g)
+	if err != nil {
+		return g, err
 	}
+	return parseGuest(line)
+}
+
+func parseGuest(greeting []byte) (g guest, err error) {
+	err = json.Unmarshal(greeting, &g)
 	if err == nil && g.Proto != 2 && g.Proto != 3 {
 		err = fmt.Errorf("protocol %d: %w", g.Proto, atoll.ErrVersion)
 	}
@@ -282,61 +299,82 @@ func (c *conn) sendFar() {
 	if f.answered > 0 && len(c.out) > 0 { // the client takes these replies first
 		return
 	}
+	if f.blocking {
+		c.waitRemotely(f, c.exchange(f))
+	} else if !c.forwardInLoop(f) {
+		c.leaveFor(c.exchange(f))
+	}
+}
+
+// answer holds the results of far.ask, and how long they took.
+type answer struct {
+	out  []byte
+	done int
+	more bool
+	err  error
+	took time.Duration
+}
+
+// exchange returns the work of a goroutine that sends the gathered commands, unless they have been
+// sent, and waits for their replies.
+func (c *conn) exchange(f *far) func() func() {
 	invalidates := c.mayInvalidateOwnCache(f)
-	exchange := func() func() {
-		if f.answered == 0 && f.over() { // nothing was sent
+	return func() func() {
+		if !f.sent && f.over() {
 			return func() { c.takeBack(f, 0) }
 		}
-		begun := time.Now()
-		out, done, more, err := f.ask()
-		took := time.Since(begun)
-		if invalidates && done == len(f.starts) {
+		if !f.sent || f.answered > 0 {
+			f.sentAt = time.Now()
+		}
+		var a answer
+		a.out, a.done, a.more, a.err = f.ask()
+		a.took = time.Since(f.sentAt)
+		if invalidates && a.done == len(f.starts) {
 			f.awaitInvalidations()
 		}
-		return func() {
-			if done > f.skip { // else a transaction has not run
-				c.countForwarded(f, f.answered, done, took)
-			}
-			f.answered = 0
-			from := len(c.out)
-			if f.mixed && done == len(f.starts) {
-				c.finishMixed(f.multi, out)
-			} else {
-				c.out = append(c.out, out...)
-			}
-			if f.mute {
-				c.out = c.out[:from]
-			}
-			if f.untracked && f.reads && c.tracker != nil {
-				c.tracker.invalidateAll()
-			}
-			if done > 0 {
-				c.retries = 0
-			}
-			switch {
-			case err != nil && done >= f.unsafe && c.retries < farRetries:
-				c.retries++
-				c.takeBack(f, done)
-			case err != nil: // as with a Redis that dies: clients reconnect, but many exit on an error
-				c.l.s.log.Debug("client disconnected: the outcome of its command is unknown", "peer", c.peer, "err", err)
-				c.leave()
-			case more:
-				f.answered = done
-			case done < len(f.starts): // it has moved on
-				c.takeBack(f, done)
-			default:
-				f.request, f.starts, f.skip, f.blocking, f.multi = f.request[:0], f.starts[:0], 0, false, nil
-				f.mixed, f.unsafe, f.scripts, f.ids, f.reads = false, 0, nil, f.ids[:0], false
-				if cap(f.request) > keptRequestBytes {
-					f.request, f.starts, f.ids = nil, nil, nil
-				}
-			}
-		}
+		return func() { c.finishExchange(f, a) }
 	}
-	if f.blocking {
-		c.waitRemotely(f, exchange)
+}
+
+// finishExchange gives the client the primary's replies, and decides what becomes of unanswered commands.
+func (c *conn) finishExchange(f *far, a answer) {
+	done, err := a.done, a.err
+	if done > f.skip { // else a transaction has not run
+		c.countForwarded(f, f.answered, done, a.took)
+	}
+	f.answered, f.sent = 0, a.more
+	from := len(c.out)
+	if f.mixed && done == len(f.starts) {
+		c.finishMixed(f.multi, a.out)
 	} else {
-		c.leaveFor(exchange)
+		c.out = append(c.out, a.out...)
+	}
+	if f.mute {
+		c.out = c.out[:from]
+	}
+	if f.untracked && f.reads && c.tracker != nil {
+		c.tracker.invalidateAll()
+	}
+	if done > 0 {
+		c.retries = 0
+	}
+	switch {
+	case err != nil && done >= f.unsafe && c.retries < farRetries:
+		c.retries++
+		c.takeBack(f, done)
+	case err != nil: // as with a Redis that dies: clients reconnect, but many exit on an error
+		c.l.s.log.Debug("client disconnected: the outcome of its command is unknown", "peer", c.peer, "err", err)
+		c.leave()
+	case a.more:
+		f.answered = done
+	case done < len(f.starts): // it has moved on
+		c.takeBack(f, done)
+	default:
+		f.request, f.starts, f.skip, f.blocking, f.multi = f.request[:0], f.starts[:0], 0, false, nil
+		f.mixed, f.unsafe, f.scripts, f.ids, f.reads = false, 0, nil, f.ids[:0], false
+		if cap(f.request) > keptRequestBytes {
+			f.request, f.starts, f.ids = nil, nil, nil
+		}
 	}
 }
 
@@ -380,7 +418,10 @@ func (f *far) over() (over bool) {
 			return false
 		}
 	}
-	t, ok := f.nc.(interface{ NetConn() net.Conn })
+	if f.stream != nil {
+		return f.stream.Dead()
+	}
+	t, ok := f.socket.(interface{ NetConn() net.Conn })
 	if !ok {
 		return false
 	}
@@ -409,7 +450,7 @@ func (f *far) ask() (out []byte, done int, more bool, err error) {
 			f.writing.Wait()
 		}
 	}()
-	if f.answered == 0 {
+	if f.answered == 0 && !f.sent {
 		f.writing.Go(func() { // at the same time, as the other side may want its replies to be taken first
 			if _, err := f.nc.Write(f.request); err != nil {
 				_ = f.nc.Close() // which the reader notices

@@ -25,7 +25,7 @@ func startForwarding(t *testing.T) (owner string, forwarder limited) {
 		t.Fatal(err)
 	}
 	owner, _ = start(t, resp.Options{}, tls.NewListener(members, conf))
-	there := &resp.Elsewhere{Connect: func(ctx context.Context) (net.Conn, error) {
+	there := &resp.Elsewhere{Server: "primary", Connect: func(ctx context.Context) (net.Conn, error) {
 		d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // this test is not of TLS
 		return d.DialContext(ctx, "tcp", members.Addr().String())
 	}}

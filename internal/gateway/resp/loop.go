@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/mux"
 )
 
 const (
@@ -35,6 +36,9 @@ type loop struct {
 	conns map[int]*conn
 	again []*conn // have more input than they could use in their last round
 	round *round
+
+	unflushed      []*mux.Link // The loop has queued bytes on these links.
+	forwardedWrite bool        // Those bytes include a command that will wait for a primary's disks.
 
 	answered   []*conn // since the last round was gathered
 	answeredAt time.Time
@@ -154,6 +158,7 @@ func (l *loop) post(fn func()) bool {
 func (l *loop) lead() {
 	events := make([]unix.EpollEvent, 256)
 	for {
+		l.flushLinks()
 		timeout := -1
 		if len(l.again) > 0 || len(l.jobs.paused) > 0 {
 			timeout = 0
@@ -171,6 +176,7 @@ func (l *loop) lead() {
 		for _, c := range again {
 			c.goOn()
 		}
+		l.gatherForwarded(events)
 		l.gather(events)
 		if !l.finish() {
 			return
@@ -202,18 +208,34 @@ func (l *loop) gather(events []unix.EpollEvent) {
 		if !slices.ContainsFunc(l.round.marks, func(m mark) bool { return !m.db.Durable(m.m) }) {
 			break
 		}
-		n, _ := unix.EpollWait(l.epoll, events, 0) // lead will see the error too
-		if n > 0 {
-			l.attend(events[:n])
-			continue
-		}
-		gap := unix.NsecToTimespec(int64(gatherGap))
-		if n, _ := unix.Ppoll([]unix.PollFd{{Fd: int32(l.epoll), Events: unix.POLLIN}}, &gap, nil); n <= 0 {
+		if !l.attendMore(events) {
 			break
 		}
+		l.flushLinks()
 	}
 	clear(l.answered)
 	l.answered = l.answered[:0]
+}
+
+// gatherForwarded is gather for writes that go to a remote primary, so that they share a sync there.
+func (l *loop) gatherForwarded(events []unix.EpollEvent) {
+	for l.forwardedWrite && len(l.round.conns) == 0 && l.awaits() && time.Since(l.now) < gatherFor {
+		if !l.attendMore(events) {
+			break
+		}
+	}
+	l.flushLinks()
+}
+
+// attendMore attends to further events. It returns false if there is none for gatherGap.
+func (l *loop) attendMore(events []unix.EpollEvent) bool {
+	if n, _ := unix.EpollWait(l.epoll, events, 0); n > 0 { // The method lead will see an error too.
+		l.attend(events[:n])
+		return true
+	}
+	gap := unix.NsecToTimespec(int64(gatherGap))
+	n, _ := unix.Ppoll([]unix.PollFd{{Fd: int32(l.epoll), Events: unix.POLLIN}}, &gap, nil)
+	return n > 0
 }
 
 // awaits reports whether a client that was just answered has not come again.
@@ -492,6 +514,7 @@ func (l *loop) back(r *round, err error) {
 		return true
 	})
 	l.reply(r)
+	l.flushLinks()
 	for _, c := range r.conns {
 		if c.away && !c.closed {
 			c.comeBack() // the commands of those before it may have served it

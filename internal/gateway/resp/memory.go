@@ -5,8 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/atollstore/atoll/internal/budget"
 )
 
@@ -192,7 +190,7 @@ func (c *conn) adjustClaim(moved bool) {
 	m, p := &c.mem, &c.parser
 	if len(c.out) == 0 {
 		if m.paused, m.overruns = false, 0; m.discard {
-			_ = unix.Shutdown(c.fd, unix.SHUT_WR) // The socket is closed later in any case.
+			c.shutdownTransport()
 		}
 	}
 	if m.stop != nil || c.closed {

@@ -22,7 +22,7 @@ const waitNotice = ">3\r\n$7\r\nblocked\r\n"
 type remoteWait struct {
 	id     atomic.Int64 // id comes from the notice. It is 0 before that, and after the reply.
 	again  []byte       // again comes from the notice. The loop reads it after the exchange.
-	ending bool
+	ending *time.Timer  // ending limits the wait after endRemoteWait.
 }
 
 // waitsRemotely reports whether the primary owes the reply to a command that may wait.
@@ -48,6 +48,9 @@ func (c *conn) waitRemotely(f *far, exchange func() func()) {
 				f.request = again
 				c.passCaching()
 			}
+			if f.wait.ending != nil {
+				f.wait.ending.Stop()
+			}
 			f.wait = nil
 			c.join()
 			then()
@@ -59,14 +62,14 @@ func (c *conn) waitRemotely(f *far, exchange func() func()) {
 // endRemoteWait closes the session's sending side. The primary then ends a wait without a reply,
 // and still answers if it has served the client.
 func (c *conn) endRemoteWait() {
-	if !c.waitsRemotely() || c.far.wait.ending {
+	if !c.waitsRemotely() || c.far.wait.ending != nil {
 		return
 	}
-	c.far.wait.ending = true
 	nc := c.far.nc
+	c.far.wait.ending = time.AfterFunc(syncLimit, func() { _ = nc.Close() })
 	c.l.wg.Go(func() {
 		half, ok := nc.(interface{ CloseWrite() error })
-		if !ok || nc.SetReadDeadline(time.Now().Add(syncLimit)) != nil || half.CloseWrite() != nil {
+		if !ok || half.CloseWrite() != nil {
 			_ = nc.Close() // The reader notices the close.
 		}
 	})

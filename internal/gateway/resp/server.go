@@ -21,6 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/mux"
 )
 
 // Database is an open database as a user has it.
@@ -105,6 +106,9 @@ type Server struct {
 
 	running    context.Context // ends with Close
 	endRunning context.CancelFunc
+	serving    context.Context // serving ends after the loop, whose last replies need the links.
+	endServing context.CancelFunc
+	muxPool    muxPool
 
 	life      context.Context // ends with Drain
 	endLife   context.CancelFunc
@@ -160,6 +164,8 @@ func New(o Options) (*Server, error) {
 	}
 	s.life, s.endLife = context.WithCancel(context.Background())
 	s.running, s.endRunning = context.WithCancel(context.Background())
+	s.serving, s.endServing = context.WithCancel(context.Background())
+	s.muxPool.dials = make(map[string]*muxDial)
 	s.links, s.shared = make(map[string]*linkSet), make(map[string]sharedSetting)
 	s.cursors = newCursors()
 	s.scripts = newScripts(s)
@@ -244,6 +250,7 @@ func (s *Server) Close() error {
 	s.endRunning()
 	s.l.post(s.l.beginStop)
 	s.l.wg.Wait()
+	s.endServing()
 	s.wg.Wait()
 	return s.empty.Close(context.Background())
 }
@@ -256,6 +263,13 @@ func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
 	if err != nil {
 		return err
 	}
+	if !s.postConn(s.newConn(fd, peer, g)) {
+		return errors.Join(atoll.ErrClosed, unix.Close(fd))
+	}
+	return nil
+}
+
+func (s *Server) newConn(fd int, peer net.Conn, g *guest) *conn {
 	id := s.nextID.Add(1)
 	c := &conn{l: s.l, fd: fd, age: int32(id), id: id, peer: address(peer.RemoteAddr()), at: address(peer.LocalAddr()),
 		born: time.Now(), proto: 2, dbName: "db0"}
@@ -267,18 +281,23 @@ func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
 		c.link, c.announcesWaits = g.Link, g.Waits
 	}
 	c.mem.claim = c.mem.share.Claim()
+	return c
+}
+
+// postConn gives a new connection to the loop. It returns false if the loop has ended.
+func (s *Server) postConn(c *conn) bool {
 	s.total.Add(1)
 	full := s.count.Add(1) > int64(s.o.MaxClients)
 	if !s.l.post(func() { s.l.add(c, full) }) {
 		s.count.Add(-1)
-		return errors.Join(atoll.ErrClosed, unix.Close(fd))
+		return false
 	}
-	return nil
+	return true
 }
 
 // add begins to serve a connection.
 func (l *loop) add(c *conn, full bool) {
-	l.conns[c.fd] = c
+	l.conns[c.key()] = c
 	c.limits()
 	if l.stop {
 		c.close()
@@ -298,8 +317,7 @@ func (l *loop) add(c *conn, full bool) {
 			return
 		}
 	}
-	e := &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLRDHUP | unix.EPOLLET, Fd: int32(c.fd), Pad: c.age}
-	if err := unix.EpollCtl(l.epoll, unix.EPOLL_CTL_ADD, c.fd, e); err != nil {
+	if err := c.watchTransport(); err != nil {
 		l.s.log.Warn("client dropped", "err", err)
 		c.close()
 		return
@@ -373,12 +391,21 @@ func (s *Server) serveTLS(tc *tls.Conn, relayed bool) {
 			stop := context.AfterFunc(ctx, func() { _ = tc.NetConn().Close() })
 			g = new(guest)
 			*g, err = readGuest(in)
+			if err == nil && g.Mux == mux.Version {
+				err = acceptLink(in, tc)
+			}
 			stop()
 		}
 		cancel()
 		if err != nil {
 			inner.Close()
 			s.log.Debug("no TLS with a client", "peer", address(tc.RemoteAddr()), "err", err)
+			return
+		}
+		if relayed && g.Mux == mux.Version {
+			inner.Close()
+			outer.Close()
+			s.serveLink(tc)
 			return
 		}
 		if err := s.add(inner, tc, g); err != nil {

@@ -26,7 +26,7 @@ func TestStopLosesNoElement(t *testing.T) {
 				t.Fatal(err)
 			}
 			primary := startScarceOn(t, mediumtest.NewCluster(t, 3), members)
-			there := &resp.Elsewhere{Connect: func(ctx context.Context) (net.Conn, error) {
+			there := &resp.Elsewhere{Server: "primary", Connect: func(ctx context.Context) (net.Conn, error) {
 				return (&tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}).DialContext(ctx, "tcp", members.Addr().String())
 			}}
 			addr, forwarder := start(t, resp.Options{Open: func(context.Context, string, string, bool) (resp.Database, error) {

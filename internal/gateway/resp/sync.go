@@ -202,12 +202,12 @@ func (b bulkWriter) Write(p []byte) (int, error) {
 
 // section fetches the database of a session from its primary.
 func (f *far) section(to section) error {
-	if _, err := (pacedWriter{f.nc, syncLimit}).Write(appendRequest(nil, words("SYNC")...)); err != nil {
+	if _, err := (pacedWriter{f.socket, syncLimit}).Write(appendRequest(nil, words("SYNC")...)); err != nil {
 		return err
 	}
 	var reply []byte
 	for to.keys.Err() == nil {
-		err := f.nc.SetReadDeadline(time.Now().Add(2 * idleAfter))
+		err := f.socket.SetReadDeadline(time.Now().Add(2 * idleAfter))
 		if err == nil {
 			reply, err = appendReply(reply[:0], f.r)
 		}
