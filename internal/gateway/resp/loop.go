@@ -37,8 +37,8 @@ type loop struct {
 	again []*conn // have more input than they could use in their last round
 	round *round
 
-	unflushed      []*mux.Link // The loop has queued bytes on these links.
-	forwardedWrite bool        // Those bytes include a command that will wait for a primary's disks.
+	unflushed []*mux.Link // The loop has queued bytes on these links.
+	gathering bool        // Those bytes include a request that should wait for others (gatherForwarded).
 
 	answered   []*conn // since the last round was gathered
 	answeredAt time.Time
@@ -217,9 +217,10 @@ func (l *loop) gather(events []unix.EpollEvent) {
 	l.answered = l.answered[:0]
 }
 
-// gatherForwarded is gather for writes that go to a remote primary, so that they share a sync there.
+// gatherForwarded is gather for requests to a remote primary. Writes then share a sync there, and single
+// reads share a round trip. Pipelines of reads gain nothing by it.
 func (l *loop) gatherForwarded(events []unix.EpollEvent) {
-	for l.forwardedWrite && len(l.round.conns) == 0 && l.awaits() && time.Since(l.now) < gatherFor {
+	for l.gathering && len(l.round.conns) == 0 && l.awaits() && time.Since(l.now) < gatherFor {
 		if !l.attendMore(events) {
 			break
 		}

@@ -25,7 +25,7 @@ func (c *conn) forwardInLoop(f *far) bool {
 	}
 	f.sent, f.sentAt = true, c.l.now
 	c.l.flushLater(f.stream.Link())
-	c.l.forwardedWrite = c.l.forwardedWrite || f.unsafe > 0
+	c.l.gathering = c.l.gathering || f.unsafe > 0 || len(f.starts) == 1
 	c.goAway()
 	return true
 }
@@ -92,5 +92,5 @@ func (l *loop) flushLinks() {
 		link.Flush()
 	}
 	clear(l.unflushed)
-	l.unflushed, l.forwardedWrite = l.unflushed[:0], false
+	l.unflushed, l.gathering = l.unflushed[:0], false
 }
