@@ -170,7 +170,7 @@ func (l *loop) lead() {
 		}
 		l.now = time.Now()
 		l.resumeJob()
-		again := l.again
+		again, awaited := l.again, len(l.answered)
 		l.again = nil
 		l.attend(events[:max(n, 0)])
 		for _, c := range again {
@@ -178,6 +178,7 @@ func (l *loop) lead() {
 		}
 		l.gatherForwarded(events)
 		l.gather(events)
+		l.answered = slices.Delete(l.answered, 0, awaited) // The next round awaits those whom back has just answered.
 		if !l.finish() {
 			return
 		}
@@ -213,8 +214,6 @@ func (l *loop) gather(events []unix.EpollEvent) {
 		}
 		l.flushLinks()
 	}
-	clear(l.answered)
-	l.answered = l.answered[:0]
 }
 
 // gatherForwarded is gather for requests to a remote primary. Writes then share a sync there, and single
