@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/mux"
 )
 
 const (
@@ -35,6 +36,9 @@ type loop struct {
 	conns map[int]*conn
 	again []*conn // have more input than they could use in their last round
 	round *round
+
+	unflushed []*mux.Link // The loop has queued bytes on these links.
+	gathering bool        // Those bytes include a request that should wait for others (gatherForwarded).
 
 	answered   []*conn // since the last round was gathered
 	answeredAt time.Time
@@ -154,6 +158,7 @@ func (l *loop) post(fn func()) bool {
 func (l *loop) lead() {
 	events := make([]unix.EpollEvent, 256)
 	for {
+		l.flushLinks()
 		timeout := -1
 		if len(l.again) > 0 || len(l.jobs.paused) > 0 {
 			timeout = 0
@@ -165,13 +170,15 @@ func (l *loop) lead() {
 		}
 		l.now = time.Now()
 		l.resumeJob()
-		again := l.again
+		again, awaited := l.again, len(l.answered)
 		l.again = nil
 		l.attend(events[:max(n, 0)])
 		for _, c := range again {
 			c.goOn()
 		}
+		l.gatherForwarded(events)
 		l.gather(events)
+		l.answered = slices.Delete(l.answered, 0, awaited) // The next round awaits those whom back has just answered.
 		if !l.finish() {
 			return
 		}
@@ -202,18 +209,33 @@ func (l *loop) gather(events []unix.EpollEvent) {
 		if !slices.ContainsFunc(l.round.marks, func(m mark) bool { return !m.db.Durable(m.m) }) {
 			break
 		}
-		n, _ := unix.EpollWait(l.epoll, events, 0) // lead will see the error too
-		if n > 0 {
-			l.attend(events[:n])
-			continue
+		if !l.attendMore(events) {
+			break
 		}
-		gap := unix.NsecToTimespec(int64(gatherGap))
-		if n, _ := unix.Ppoll([]unix.PollFd{{Fd: int32(l.epoll), Events: unix.POLLIN}}, &gap, nil); n <= 0 {
+		l.flushLinks()
+	}
+}
+
+// gatherForwarded is gather for requests to a remote primary. Writes then share a sync there, and single
+// reads share a round trip. Pipelines of reads gain nothing by it.
+func (l *loop) gatherForwarded(events []unix.EpollEvent) {
+	for l.gathering && len(l.round.conns) == 0 && l.awaits() && time.Since(l.now) < gatherFor {
+		if !l.attendMore(events) {
 			break
 		}
 	}
-	clear(l.answered)
-	l.answered = l.answered[:0]
+	l.flushLinks()
+}
+
+// attendMore attends to further events. It returns false if there is none for gatherGap.
+func (l *loop) attendMore(events []unix.EpollEvent) bool {
+	if n, _ := unix.EpollWait(l.epoll, events, 0); n > 0 { // The method lead will see an error too.
+		l.attend(events[:n])
+		return true
+	}
+	gap := unix.NsecToTimespec(int64(gatherGap))
+	n, _ := unix.Ppoll([]unix.PollFd{{Fd: int32(l.epoll), Events: unix.POLLIN}}, &gap, nil)
+	return n > 0
 }
 
 // awaits reports whether a client that was just answered has not come again.
@@ -492,6 +514,7 @@ func (l *loop) back(r *round, err error) {
 		return true
 	})
 	l.reply(r)
+	l.flushLinks()
 	for _, c := range r.conns {
 		if c.away && !c.closed {
 			c.comeBack() // the commands of those before it may have served it
