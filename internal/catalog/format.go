@@ -54,6 +54,7 @@ import (
 //	/atoll/1/media/dir/<path>/          Directory
 //	/atoll/1/media/usage/<user>/<16>    Usage: what a medium of the user takes
 //	/atoll/1/media/garbage/<16>         Usage: what a closed medium could give back
+//	/atoll/1/media/port/<8>             RedisPort: the database name that a TCP port serves
 //	/atoll/1/last/entry                 the last number reserved for media and directories
 //	/atoll/1/user/<name>                User
 //	/atoll/1/token/<id>                 a join token that was not used yet

@@ -162,6 +162,8 @@ type Process struct {
 	FollowsSwaps bool `json:"followsSwaps,omitempty"`
 	// BindsKeys says that it accepts NBD access keys that are bound to a user.
 	BindsKeys bool `json:"bindsKeys,omitempty"`
+	// Sentinel is zero unless the process answers Redis clients as a Sentinel.
+	Sentinel Sentinel `json:"sentinel,omitzero"`
 	// Keys are the cluster keys that its source listed when it was last read.
 	Keys []crypt.KeyID `json:"keys,omitempty"`
 	// Probes says that the process sends and answers probes, and answers challenges.

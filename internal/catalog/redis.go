@@ -1,0 +1,107 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+const (
+	mediaPrefix     = root + "media/"
+	redisPortPrefix = mediaPrefix + "port/"
+)
+
+// Sentinel describes the Redis gateway of a server that answers as a Sentinel.
+type Sentinel struct {
+	Addr  string `json:"addr"`            // Addr is where clients reach it.
+	TLS   bool   `json:"tls,omitempty"`   // TLS says that clients must encrypt.
+	Login bool   `json:"login,omitempty"` // Login says that clients must log in.
+}
+
+// SetSentinel records the process's Redis gateway. It returns ErrFenced if the session has ended.
+func (s *Session) SetSentinel(ctx context.Context, gateway Sentinel) error {
+	return s.record(ctx, func(p *Process) { p.Sentinel = gateway })
+}
+
+// RedisPort reserves a TCP port for one database name at all servers. It is never changed or
+// removed, because clients remember addresses for as long as they like.
+type RedisPort struct {
+	Port int    `json:"port"`
+	Name string `json:"name"` // Name is as SELECT takes it, so db0 is each user's own.
+	User string `json:"user"` // User is who asked for it.
+}
+
+// RedisPorts returns all reservations, ordered by port.
+func (c *Catalog) RedisPorts(ctx context.Context) ([]RedisPort, error) {
+	kvs, _, err := c.scan(ctx, redisPortPrefix, "", 0)
+	ports := make([]RedisPort, len(kvs))
+	for i := 0; i < len(kvs) && err == nil; i++ {
+		err = decode(kvs[i], &ports[i])
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list the ports of databases: %w", err)
+	}
+	return ports, nil
+}
+
+// ReserveRedisPort stores p unless its port is reserved already, and returns the reservation that holds.
+func (c *Catalog) ReserveRedisPort(ctx context.Context, p RedisPort) (RedisPort, error) {
+	ctx, done := bound(ctx)
+	defer done()
+	w, key := c.mark(), redisPortPrefix+hex8(uint32(p.Port))
+	res, ok, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: key}}, Then: []Op{{Key: key, Value: encode(w, p)}}, Read: []string{key}})
+	if err == nil && !ok {
+		err = decode(res.Got[0], &p)
+	}
+	if err != nil {
+		return RedisPort{}, fmt.Errorf("reserve port %d: %w", p.Port, err)
+	}
+	return p, nil
+}
+
+// WatchDatabases calls changed at its start, and then whenever a database may have got a primary
+// or a port. It returns when ctx ends or the watch breaks.
+func (c *Catalog) WatchDatabases(ctx context.Context, changed func()) error {
+	_, rev, err := c.scan(ctx, redisPortPrefix, "", 1)
+	if err != nil {
+		return fmt.Errorf("watch databases: %w", err)
+	}
+	ctx, stop := context.WithCancel(ctx)
+	batches := c.kv.Watch(ctx, mediaPrefix, rev+1)
+	defer func() {
+		stop()
+		for range batches { // The channel closes when the watch's goroutine has ended.
+		}
+	}()
+	changed()
+	epochs := map[string]atoll.Epoch{}
+	for b := range batches {
+		if b.Err != nil {
+			return fmt.Errorf("watch databases: %w", b.Err)
+		}
+		for _, ev := range b.Events {
+			if strings.HasPrefix(ev.Key, redisPortPrefix) || c.acquiresDatabase(ctx, ev, epochs) {
+				changed()
+			}
+		}
+	}
+	return fmt.Errorf("watch databases: %w", atoll.ErrClosed)
+}
+
+// acquiresDatabase reports whether an event may begin an epoch of a database. It keeps the epochs of
+// open media in epochs.
+func (c *Catalog) acquiresDatabase(ctx context.Context, ev KeyEvent, epochs map[string]atoll.Epoch) bool {
+	var h Head
+	if !strings.HasPrefix(ev.Key, headPrefix) || ev.Deleted || decode(ev.KeyValue, &h) != nil || h.Process.IsZero() {
+		delete(epochs, ev.Key)
+		return false
+	}
+	if epochs[ev.Key] == h.Epoch {
+		return false
+	}
+	epochs[ev.Key] = h.Epoch
+	m, err := c.Medium(ctx, h.Medium)
+	return err != nil || m.Kind == KindDB
+}
