@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,7 @@ func serverCommands() []commandRow {
 		{"command", -1, 0, 0, 0, 0, (*conn).describe},
 		{"info", -1, 0, 0, 0, 0, (*conn).info},
 		{"monitor", 1, 0, 0, 0, 0, (*conn).monitor},
+		{"sentinel", -2, notMulti, 0, 0, 0, (*conn).sentinel},
 		{"time", 1, 0, 0, 0, 0, (*conn).time},
 		{"dbsize", 1, read, 0, 0, 0, (*conn).dbsize},
 		{"flushdb", -1, write, 0, 0, 0, (*conn).flushdb},
@@ -84,7 +86,7 @@ func (c *conn) reset(_ *db.Tx, _ [][]byte) {
 	c.proto, c.name, c.mute = 2, "", muting{}
 	c.logout()
 	c.limits()
-	c.db, c.dbName = nil, "db0"
+	c.db, c.dbName = nil, cmp.Or(c.bound, "db0")
 	c.status("RESET")
 }
 

@@ -77,6 +77,9 @@ func (c *conn) run(a [][]byte) {
 	c.nextDraft()
 	s := c.l.s
 	c.failed, c.silent, c.admission, c.failures = false, false, admission{}, nil
+	if c.confined() {
+		a = c.confine(a)
+	}
 	cmd := s.find(a[0])
 	if cmd == nil {
 		c.refuse(unknown(s, a))
@@ -96,6 +99,8 @@ func (c *conn) run(a [][]byte) {
 		c.refuse("ERR only PING, QUIT and RESET are allowed after MONITOR")
 	case cmd.flags&fieldExpiry != 0 && s.o.OlderServers != nil && s.o.OlderServers():
 		c.refuse("ERR " + db.ErrOlderServers.Error())
+	case c.confined() && cmd.name == "sync":
+		c.refuse("ERR SYNC sends the numbered databases, but this connection is bound to one name; use 'atoll db export'")
 	case c.multi != nil && cmd.flags&notMulti != 0:
 		c.refuse("ERR Command not allowed inside a transaction")
 	case c.multi != nil && cmd.flags&now == 0:

@@ -94,6 +94,10 @@ type conn struct {
 	failures  *int64        // counts the request that runs if it fails; nil after its first error
 	rethrows  bool          // the error being sent was counted when a script's command failed
 
+	bound      string // bound is the database that the port or a login has named (bound.go).
+	master     string // master is the database whose port the client came to (sentinel.go).
+	redirected bool   // redirected closes the connection between two commands (switchmaster.go).
+
 	stopLoginWatch func() bool // It is nil unless a login can end the connection.
 
 	announcesWaits bool // see remotewait.go
@@ -393,6 +397,8 @@ func (c *conn) flush() {
 		c.close()
 	} else if paused || c.long.going != nil || len(c.parser.rest) > 0 && c.parser.pos == 0 {
 		c.l.again = append(c.l.again, c)
+	} else if c.master != "" {
+		c.followPrimary()
 	}
 }
 

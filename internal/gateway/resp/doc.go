@@ -29,6 +29,8 @@
 // Every command passes conn.execute, which counts it (stats.go), shows it to monitors (monitor.go)
 // and notes the keys that its client may cache (tracking.go).
 //
+// The server is also a Sentinel, whose masters are the databases (sentinel.go, switchmaster.go).
+//
 // TLS is spoken by two goroutines for each connection, which pass the plain bytes
 // to the loop through a pair of sockets.
 //
@@ -46,6 +48,7 @@
 //	Q6  An EXEC changes one database, in one unit, or is refused (exec.go).
 //	Q7  After the reply with a tracked key, and after the key's next change, the client gets an
 //	    invalidation of it or of everything, or loses its connection (invalidate.go).
+//	Q8  A connection that is bound to a name other than db0 reaches no other database's keys (bound.go).
 //
 // # What it does not do
 //

@@ -31,8 +31,8 @@ func (c *conn) mayChangeUser(a [][]byte) bool {
 	return changes && c.l.s.o.Login != nil
 }
 
-// login checks a password outside of the loop and then runs then.
-func (c *conn) login(user, password []byte, then func()) {
+// authenticate checks a password outside of the loop and then runs then.
+func (c *conn) authenticate(user, password []byte, then func()) {
 	o, name, secret := &c.l.s.o, string(user), string(password)
 	if o.LoginOptional && name == defaultUser {
 		if !c.trusted() && !c.relayed {
@@ -55,12 +55,16 @@ func (c *conn) login(user, password []byte, then func()) {
 				then()
 				return
 			}
-			if c.trusted() { // redis-cli goes on after a failed login, and would write as the administrator.
-				c.become(User{Name: defaultUser}, false)
-			}
-			c.fail(msgWrongPass)
+			c.refuseLogin(msgWrongPass)
 		}
 	})
+}
+
+func (c *conn) refuseLogin(msg string) {
+	if c.trusted() { // redis-cli goes on after a failed login, and would write as the administrator.
+		c.become(User{Name: defaultUser}, false)
+	}
+	c.fail(msg)
 }
 
 // become changes the client's user, and closes the connection when that login ends.

@@ -242,7 +242,8 @@ func (f *follower) start(old *follower) (remark string, err error) {
 }
 
 func (c *conn) role(_ *db.Tx, a [][]byte) {
-	if c.multi != nil { // A transaction already runs at the primary.
+	// A transaction already runs at the primary. A Sentinel client must pass its check during a takeover too.
+	if c.multi != nil || c.master != "" {
 		c.roleOf(c.follower())
 		return
 	}

@@ -70,6 +70,8 @@ type Options struct {
 	// Peers returns the other servers, by names that change when they restart, and a channel that
 	// closes when they may have changed. Nil keeps messages at this server.
 	Peers func() (map[string]*Elsewhere, <-chan struct{})
+	// Topology makes the server a Sentinel. It may be nil.
+	Topology Topology
 	// OlderServers reports whether the cluster may have servers that lack the expiry of hash fields.
 	// Its commands are refused meanwhile, as such a primary would not know them. Nil is never.
 	OlderServers func() bool
@@ -111,6 +113,9 @@ type Server struct {
 	replays   sync.Map // the *db.DB of each replay, by its user
 	followers followers
 	swaps     swapQueue
+
+	masterPorts sync.Map // masterPorts maps each port of ServeMaster to its name.
+	switches    switches // Only the loop uses switches.
 
 	nextID atomic.Int64
 	count  atomic.Int64 // clients
@@ -260,6 +265,9 @@ func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
 	c := &conn{l: s.l, fd: fd, age: int32(id), id: id, peer: address(peer.RemoteAddr()), at: address(peer.LocalAddr()),
 		born: time.Now(), proto: 2, dbName: "db0"}
 	c.logout()
+	if g == nil {
+		c.bindToPort()
+	}
 	c.mem.share, c.mem.out = s.o.Memory.Share(budget.Redis), uncountedBytes
 	if g != nil {
 		c.mem.share = s.o.Memory.Share(budget.RedisForwarded)

@@ -1,0 +1,223 @@
+package resp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+// A Sentinel client asks for the address of a master, connects to it, and never repeats the name.
+// So each name has a port of its own (ServeMaster), which binds its connections (bound.go).
+
+const (
+	// lookupTimeout bounds a call of a Topology.
+	lookupTimeout = 5 * time.Second
+	// sentinelPorts is the subcommand by which another server calls Topology.Ports. Its arguments are
+	// the names, and its reply is a simple string of their ports, separated by spaces.
+	sentinelPorts = "atoll-ports"
+)
+
+// Master says where the clients of a database should connect.
+type Master struct {
+	Name  string
+	Addr  string // Addr is the host and port that serve this name.
+	Epoch atoll.Epoch
+	// RemotePrimary says that Addr belongs to the database's primary, and that this is another server.
+	RemotePrimary bool
+}
+
+// Topology tells a Sentinel about the cluster. Its methods are called concurrently. It treats a
+// database that the user may not use as missing.
+type Topology interface {
+	// Master locates one database, or returns ErrNotExist.
+	Master(ctx context.Context, user, name string) (Master, error)
+	// Masters locates all databases that can get a port.
+	Masters(ctx context.Context, user string) ([]Master, error)
+	// Monitored locates the databases that have a port already.
+	Monitored(ctx context.Context, user string) ([]Master, error)
+	// Ports has this server serve some names, and returns their ports; 0 stands for a failure.
+	Ports(ctx context.Context, user string, names []string) []int
+	// Sentinels returns the addresses of the other servers. It does not wait.
+	Sentinels() []string
+	// Watch calls changed whenever a master may have changed, until ctx ends.
+	Watch(ctx context.Context, changed func())
+}
+
+// IsMasterName reports whether a name can be a master's: SELECT takes it literally, and it is no version.
+func IsMasterName(name string) bool {
+	meant, ok := selected([]byte(name))
+	return ok && meant == name && !isVersion(name)
+}
+
+// ServeMaster is Serve for the port of one database name.
+func (s *Server) ServeMaster(ln net.Listener, name string) error {
+	_, port, _ := net.SplitHostPort(ln.Addr().String())
+	s.masterPorts.Store(port, name)
+	return s.Serve(ln)
+}
+
+// bindToPort binds a new client to the database whose port it came to, if any.
+func (c *conn) bindToPort() {
+	_, port, _ := net.SplitHostPort(c.at)
+	if name, ok := c.l.s.masterPorts.Load(port); ok {
+		c.master = name.(string)
+		c.bound, c.dbName = c.master, c.master
+	}
+}
+
+func (c *conn) sentinel(_ *db.Tx, a [][]byte) {
+	topology := c.l.s.o.Topology
+	switch sub := a[1]; {
+	case is(sub, "help"):
+		c.help("SENTINEL", "GET-MASTER-ADDR-BY-NAME <database>", "MASTER <database>", "MASTERS", "REPLICAS <database>", "SENTINELS <database>")
+	case topology == nil:
+		c.fail("ERR this server is no Sentinel, because its setting redis-ports is none")
+	case is(sub, sentinelPorts) && c.relayed:
+		c.answerPorts(a[2:])
+	case is(sub, "masters") && len(a) == 2:
+		c.lookUp(topology.Masters, func(masters []Master) {
+			c.array(len(masters))
+			for _, m := range masters {
+				c.describeMaster(m)
+			}
+		})
+	case is(sub, "get-master-addr-by-name") && len(a) == 3:
+		c.withMaster(a[2], c.nullArray, func(m Master) {
+			host, port := c.reachable(m.Addr)
+			c.list([][]byte{[]byte(host), []byte(port)})
+		})
+	case is(sub, "master") && len(a) == 3:
+		c.withMaster(a[2], c.noSuchMaster, c.describeMaster)
+	case is(sub, "sentinels") && len(a) == 3:
+		c.withMaster(a[2], c.noSuchMaster, func(Master) { c.describeSentinels() })
+	case (is(sub, "replicas") || is(sub, "slaves")) && len(a) == 3: // Only a primary answers reads.
+		c.withMaster(a[2], c.noSuchMaster, func(Master) { c.array(0) })
+	case is(sub, "failover"):
+		c.fail("ERR SENTINEL FAILOVER is not supported by Atoll; 'atoll move' changes a database's primary")
+	default:
+		c.subcommand(a)
+	}
+}
+
+func (c *conn) noSuchMaster() { c.fail("ERR No such master with that name") }
+
+// lookup asks a Topology for some of a user's masters.
+type lookup func(ctx context.Context, user string) ([]Master, error)
+
+// byName returns a lookup that finds one master or none.
+func (s *Server) byName(name string) lookup {
+	return func(ctx context.Context, user string) ([]Master, error) {
+		m, err := s.o.Topology.Master(ctx, user, name)
+		if errors.Is(err, atoll.ErrNotExist) {
+			return nil, nil
+		}
+		return []Master{m}, err
+	}
+}
+
+// withMaster looks a name up, and replies by one of two functions.
+func (c *conn) withMaster(name []byte, missing func(), found func(Master)) {
+	c.lookUp(c.l.s.byName(string(name)), func(masters []Master) {
+		if len(masters) == 0 {
+			missing()
+		} else {
+			found(masters[0])
+		}
+	})
+}
+
+// lookUp runs a lookup outside of the loop, and then replies.
+func (c *conn) lookUp(find lookup, reply func([]Master)) {
+	s, user := c.l.s, c.user
+	c.leaveFor(func() func() {
+		masters, err := s.locate(user, find)
+		return func() {
+			switch {
+			case err == nil:
+				reply(masters)
+			case errors.Is(err, atoll.ErrTooLarge):
+				c.fail("ERR " + err.Error())
+			default: // After this code, redis-py tries the next Sentinel.
+				c.fail("LOADING this Sentinel cannot answer now: " + err.Error())
+			}
+		}
+	})
+}
+
+// reachable splits an address for this client. A server that listens on all interfaces may know
+// itself only by loopback; the client then gets the host that it has connected to.
+func (c *conn) reachable(addr string) (host, port string) {
+	host, port, _ = net.SplitHostPort(addr)
+	local, _, _ := net.SplitHostPort(c.at)
+	if (host == "localhost" || net.ParseIP(host).IsLoopback()) && !net.ParseIP(local).IsLoopback() {
+		host = local
+	}
+	return host, port
+}
+
+func (c *conn) describeMaster(m Master) {
+	c.describeInstance(m.Name, m.Addr, "master", "role-reported", "master", "config-epoch", strconv.FormatUint(uint64(m.Epoch), 10),
+		"num-slaves", "0", "num-other-sentinels", strconv.Itoa(len(c.l.s.o.Topology.Sentinels())), "quorum", "1")
+}
+
+func (c *conn) describeSentinels() {
+	others := c.l.s.o.Topology.Sentinels()
+	c.array(len(others))
+	for _, addr := range others {
+		c.describeInstance(addr, addr, "sentinel")
+	}
+}
+
+// describeInstance replies with the fields that masters and Sentinels share, and more pairs of field and value.
+func (c *conn) describeInstance(name, addr, flags string, more ...string) {
+	host, port := c.reachable(addr)
+	fields := append([]string{"name", name, "ip", host, "port", port, "flags", flags}, more...)
+	c.mapping(len(fields) / 2)
+	for _, field := range fields {
+		c.text(field)
+	}
+}
+
+func (c *conn) answerPorts(args [][]byte) {
+	s, user, names := c.l.s, c.user, make([]string, len(args))
+	for i := range args {
+		names[i] = string(args[i])
+	}
+	c.leaveFor(func() func() {
+		ctx, cancel := context.WithTimeout(s.running, lookupTimeout)
+		defer cancel()
+		ports := s.o.Topology.Ports(ctx, user, names)
+		return func() { c.status(strings.Trim(fmt.Sprint(ports), "[]")) }
+	})
+}
+
+// Ports calls Topology.Ports at the other server. The caller has authorized the user.
+func (e *Elsewhere) Ports(ctx context.Context, user string, names []string) ([]int, error) {
+	request := [][]byte{[]byte("sentinel"), []byte(sentinelPorts)}
+	for _, name := range names {
+		request = append(request, []byte(name))
+	}
+	reply, err := e.run(ctx, guest{User: user, DB: "db0", Proto: 2}, request)
+	if err != nil {
+		return nil, fmt.Errorf("ask for the ports of databases: %w", err)
+	}
+	var ports []int
+	for field := range strings.FieldsSeq(strings.TrimPrefix(string(reply), "+")) {
+		port, err := strconv.ParseUint(field, 10, 16)
+		if err != nil {
+			break
+		}
+		ports = append(ports, int(port))
+	}
+	if len(ports) != len(names) {
+		return nil, fmt.Errorf("ask for the ports of databases: reply %.128q: %w", reply, atoll.ErrUnavailable)
+	}
+	return ports, nil
+}

@@ -1,0 +1,216 @@
+package resp
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/atollstore/atoll/internal/retry"
+)
+
+// Sentinel clients learn of a new primary in two ways. Some subscribe to events. The others ask again
+// only when their connection ends, so a server that forwards their commands closes it.
+
+const (
+	switchChannel = "+switch-master"
+	// upChannel gets an event after each switch, because the patterns of node-redis miss switchChannel.
+	upChannel = "-sdown"
+	// announcePause is the least time between two rounds of lookups for subscribers.
+	announcePause = 250 * time.Millisecond
+	// redirectPause is the least time between two lookups for the forwarded clients of a master.
+	redirectPause = time.Second
+)
+
+// switches is the loop's state for changes of masters.
+type switches struct {
+	masters map[alias]*masterState
+	wake    func() // wake has the announcer look again. It is nil while none runs.
+}
+
+// masterState is what this server knows of one user's master.
+type masterState struct {
+	addr     string
+	lookedUp time.Time // lookedUp is when the lookup of addr began.
+
+	nextCheck  time.Time // nextCheck is when followPrimary may look again.
+	redirected Master    // redirected is where clients were last sent.
+}
+
+func (s *Server) masterState(user, name string) *masterState {
+	key := alias{user: user, name: name}
+	if s.switches.masters == nil {
+		s.switches.masters = map[alias]*masterState{}
+	}
+	if s.switches.masters[key] == nil {
+		s.switches.masters[key] = new(masterState)
+	}
+	return s.switches.masters[key]
+}
+
+// locate runs a lookup outside of the loop, and has the loop announce what has changed.
+func (s *Server) locate(user string, find lookup) ([]Master, error) {
+	ctx, cancel := context.WithTimeout(s.running, lookupTimeout)
+	defer cancel()
+	begun := time.Now()
+	masters, err := find(ctx, user)
+	if err != nil {
+		return nil, err
+	}
+	s.l.post(func() {
+		for _, m := range masters {
+			if known := s.masterState(user, m.Name); begun.After(known.lookedUp) {
+				if known.addr != "" && known.addr != m.Addr {
+					s.hub(user).announce(known.addr, m)
+				}
+				known.addr, known.lookedUp = m.Addr, begun
+			}
+		}
+	})
+	return masters, nil
+}
+
+// announce tells this server's subscribers that a master has left an address.
+func (h *hub) announce(from string, m Master) {
+	h.eachSentinelSubscriber(switchChannel, func(c *conn, t topic) {
+		oldHost, oldPort := c.reachable(from)
+		host, port := c.reachable(m.Addr)
+		c.send(delivery{t, switchChannel, fmt.Appendf(nil, "%s %s %s %s %s", m.Name, oldHost, oldPort, host, port)})
+	})
+	h.eachSentinelSubscriber(upChannel, func(c *conn, t topic) {
+		host, port := c.reachable(m.Addr)
+		c.send(delivery{t, upChannel, fmt.Appendf(nil, "master %s %s %s", m.Name, host, port)})
+	})
+}
+
+// eachSentinelSubscriber calls fn for each subscription to an event. It leaves out links, since every server
+// announces by itself, and the clients of a master's port, which expect only their application's messages.
+func (h *hub) eachSentinelSubscriber(channel string, fn func(*conn, topic)) {
+	topics := []topic{{"subscribe", channel}}
+	for pattern := range h.patterns {
+		if glob([]byte(pattern), []byte(channel)) {
+			topics = append(topics, topic{"psubscribe", pattern})
+		}
+	}
+	for _, t := range topics {
+		for c := range h.subscribers(t) {
+			if !c.link && c.master == "" {
+				fn(c, t)
+			}
+		}
+	}
+}
+
+// wakeAnnouncer makes sure that masters are watched, if a new subscription may concern them.
+func (s *Server) wakeAnnouncer(pattern []byte) {
+	if s.o.Topology == nil || !glob(pattern, []byte(switchChannel)) && !glob(pattern, []byte(upChannel)) {
+		return
+	}
+	if s.switches.wake == nil {
+		ctx, stop := context.WithCancel(s.running)
+		changed := make(chan struct{}, 1)
+		wake := func() {
+			select {
+			case changed <- struct{}{}:
+			default:
+			}
+		}
+		s.switches.wake = wake
+		s.l.wg.Go(func() { s.o.Topology.Watch(ctx, wake) })
+		s.l.wg.Go(func() {
+			defer stop()
+			s.runAnnouncer(ctx, changed, wake)
+		})
+	}
+	s.switches.wake()
+}
+
+// runAnnouncer locates the subscribers' masters after each change, until no subscriber is left.
+func (s *Server) runAnnouncer(ctx context.Context, changed <-chan struct{}, again func()) {
+	for audience := make(chan []string, 1); ; {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+		s.l.post(func() { audience <- s.sentinelAudience() })
+		var users []string
+		select {
+		case users = <-audience:
+		case <-ctx.Done():
+		}
+		for _, user := range users {
+			if _, err := s.locate(user, s.o.Topology.Monitored); err != nil {
+				s.log.Debug("masters not located", "user", user, "err", err)
+				again()
+			}
+		}
+		if len(users) == 0 || retry.Sleep(ctx, announcePause) != nil {
+			return
+		}
+	}
+}
+
+// sentinelAudience returns the users who subscribe to events. If there are none, the announcer must end.
+func (s *Server) sentinelAudience() (users []string) {
+	for user, h := range s.hubs {
+		subscribes := false
+		for _, channel := range []string{switchChannel, upChannel} {
+			h.eachSentinelSubscriber(channel, func(*conn, topic) { subscribes = true })
+		}
+		if subscribes {
+			users = append(users, user)
+		}
+	}
+	if len(users) == 0 {
+		s.switches.wake = nil
+	}
+	return users
+}
+
+// followPrimary is called when a client of a master's port has been sent all replies. If its commands
+// are forwarded, it finds out whether the client could connect to the primary instead.
+func (c *conn) followPrimary() {
+	if c.closeIfRedirected(); c.far == nil || c.dbName != c.master {
+		return
+	}
+	s, user, name := c.l.s, c.user, c.master
+	known, now := s.masterState(user, name), time.Now()
+	if now.Before(known.nextCheck) {
+		return
+	}
+	known.nextCheck = now.Add(redirectPause)
+	s.l.wg.Go(func() {
+		// After a failure, a later command leads to another lookup.
+		if found, _ := s.locate(user, s.byName(name)); len(found) == 1 && found[0].RemotePrimary {
+			s.l.post(func() { s.redirect(user, found[0]) })
+		}
+	})
+}
+
+// redirect disconnects a user's clients of a master. It does so once for each epoch: a client that
+// comes back has been told to by its Sentinel, and would be told so again.
+func (s *Server) redirect(user string, to Master) {
+	known := s.masterState(user, to.Name)
+	if known.redirected == to {
+		return
+	}
+	known.redirected = to
+	for _, c := range s.l.conns {
+		if c.user == user && c.master == to.Name && c.dbName == to.Name {
+			c.redirected = true
+			c.closeIfRedirected()
+		}
+	}
+}
+
+// closeIfRedirected closes a redirected connection, unless it would lose a reply, a transaction or messages.
+func (c *conn) closeIfRedirected() {
+	switch {
+	case !c.redirected:
+	case c.in || c.more || c.stopped() || len(c.out) > 0 || len(c.parser.rest) > 0:
+	case c.far != nil && (len(c.far.starts) > 0 || c.far.watching):
+	case c.multi != nil || len(c.watched) > 0 || c.subs.count() > 0 || c.monitoring || c.mute != muting{}:
+	default:
+		c.close()
+	}
+}
