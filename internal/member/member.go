@@ -416,6 +416,7 @@ func (c *Config) names() []string {
 		add(name)
 	}
 	add(c.Advertise)
+	add(c.RedisHost)
 	for _, addr := range []string{c.Listen, c.NBD} {
 		if host, _, err := net.SplitHostPort(addr); err == nil {
 			add(host)

@@ -23,6 +23,7 @@ type Config struct {
 	Data, Host             string
 	Roles                  []string
 	Listen, Advertise, NBD string
+	RedisHost              string // RedisHost is how Redis clients reach the server.
 	Join, Token            string
 
 	// Discover, if not nil, decides whether a new data directory creates a cluster or joins one.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/crypt"
+	redisfront "github.com/atollstore/atoll/internal/frontend/redis"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/textfile"
@@ -65,6 +66,9 @@ type Config struct {
 	// Peers are the API addresses of servers that form a cluster by themselves, with the secret in that file.
 	Peers          []string
 	PeerSecretFile string
+
+	RedisAdvertise string               // RedisAdvertise is the host that Sentinel clients are told, if it is not the default.
+	RedisPorts     redisfront.PortRange // RedisPorts are given to the databases that Sentinel clients ask for.
 
 	// MaxConnections limits the clients of NBD, of Redis, and of the API with the gateways on its port.
 	MaxConnections int
@@ -187,6 +191,10 @@ func settings() []setting {
 	add("redis", "127.0.0.1:6380", "TCP address for Redis clients, or none; beyond loopback, clients must use TLS and log in as Atoll users", s, g)
 	s, g = str(func(c *Config) *string { return &c.RedisAuth })
 	add("redis-auth", "", "users makes Redis clients log in on loopback too (default: there, a client that does not log in is root)", s, g)
+	s, g = str(func(c *Config) *string { return &c.RedisAdvertise })
+	add("redis-advertise", "", "host name or address at which Sentinel clients reach this server (default: that of --redis, or else --advertise)", s, g)
+	add("redis-ports", "21000-21999", "TCP ports for the databases that Sentinel clients ask for, one for each name, or none",
+		func(c *Config, v string) error { return c.RedisPorts.Set(v) }, func(c *Config) string { return c.RedisPorts.String() })
 	s, g = num(func(c *Config) *int { return &c.MaxConnections }, 16, 1<<20)
 	add("max-connections", "10000", "maximum concurrent connections on each of the API, Redis and NBD ports (NBD: at most 1024)", s, g)
 	s, g = boolean(func(c *Config) *bool { return &c.PrivateMetrics })
@@ -380,6 +388,9 @@ func (c *Config) check() error {
 			return c.refuse("listen", "it is a wildcard address; set --advertise to the address that other servers should use")
 		}
 	}
+	if strings.ContainsAny(c.RedisAdvertise, ":/[], ") && net.ParseIP(c.RedisAdvertise) == nil {
+		return c.refuse("redis-advertise", "want a host name or address, without a port")
+	}
 	if c.RedisAuth != "" && c.RedisAuth != "users" {
 		return c.refuse("redis-auth", "want users, or nothing")
 	}
@@ -511,6 +522,7 @@ func (c *Config) memberConfig() *member.Config {
 		Data: c.Data, Host: c.Host, Roles: c.Roles, Listen: c.Listen, Advertise: c.Advertise, NBD: c.NBD, Join: c.Join, Token: c.Token,
 		Etcd: c.Etcd, EtcdCA: c.EtcdCA, EtcdCert: c.EtcdCert, EtcdKey: c.EtcdKey, EtcdUser: c.EtcdUser, EtcdPassword: c.EtcdPassword,
 		EtcdPasswordFile: c.EtcdPasswordFile, EtcdQuota: c.EtcdQuota, EtcdMaintain: c.EtcdMaintain,
+		RedisHost: c.redisHost(),
 	}
 }
 

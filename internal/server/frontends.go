@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -22,7 +23,9 @@ func (s *Server) newFrontends() []frontend.Frontend {
 		Volumes: s.exports,
 		Addr:    s.nbdTCP(), Socket: s.nbdSocket(), Reach: s.self.Reach, Login: loginChoice(c.NBDAuth), TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSCA: c.TLSCA,
 	})
-	s.redis = redisfront.New(redisfront.Config{Addr: c.Redis, Optional: c.origins["redis"] == "default", Login: c.RedisAuth == "users"})
+	s.redis = redisfront.New(redisfront.Config{
+		Addr: c.Redis, Optional: c.origins["redis"] == "default", Login: c.RedisAuth == "users", Host: c.redisHost(), Ports: c.RedisPorts,
+	})
 	s.files = filesfront.New(filesfront.Config{Dir: s.home.Path(), Demo: s.opts.Demo, Keys: s.keys, Holder: s.opts.MountHolder})
 	return []frontend.Frontend{
 		s.nbd,
@@ -68,6 +71,11 @@ func (s *Server) openGateways() (open []health.OpenGateway) {
 		open = append(open, health.OpenGateway{Name: "NBD", Addr: addr, Flag: "--nbd-auth users"})
 	}
 	return open
+}
+
+// redisHost returns the host that Sentinel clients are told for this server.
+func (c *Config) redisHost() string {
+	return cmp.Or(c.RedisAdvertise, redisfront.ClientHost(c.Redis, c.Listen, c.Advertise))
 }
 
 func (s *Server) nbdSocket() string {

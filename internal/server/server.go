@@ -354,6 +354,7 @@ func (s *Server) openSession(ctx, _ context.Context) error {
 	}
 	if lost := s.session(); lost != nil { // A new session repairs no link.
 		self.Probes, self.Unreachable = lost.Process().Probes, lost.Process().Unreachable
+		self.Sentinel = lost.Process().Sentinel
 	}
 	sess, err := s.cat.OpenSession(ctx, self)
 	if err != nil {

@@ -33,6 +33,7 @@ server:
   resources:
     requests: {cpu: 500m, memory: 2Gi}
   # Further settings of "atoll server", such as {repair-after: 10m}.
+  # With {redis: "0.0.0.0:6380"}, each server's pod serves Redis and is a Sentinel.
   settings: {}
   # A Secret with the key "secret", which admits servers. Empty: the chart generates one.
   existingPeerSecret: ""

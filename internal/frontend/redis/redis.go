@@ -29,6 +29,10 @@ type Config struct {
 	Optional bool   // Optional lets the server start without the port if Addr is in use.
 	// Login makes clients log in on loopback too.
 	Login bool
+	// Host is how Sentinel clients reach this server.
+	Host string
+	// Ports are for databases. Without any, the server is no Sentinel.
+	Ports PortRange
 }
 
 // Frontend serves databases over Redis's protocol.
@@ -41,6 +45,8 @@ type Frontend struct {
 	copies    copyGateway
 	redisAddr string
 	transfers transfers
+
+	stopSentinel func() // stopSentinel is nil if the server is no Sentinel.
 }
 
 var _ frontend.Frontend = (*Frontend)(nil)
@@ -54,6 +60,9 @@ func (s *Frontend) Addr() string { return s.redisAddr }
 // Close implements frontend.Frontend.
 func (s *Frontend) Close() error {
 	s.Drain()
+	if s.stopSentinel != nil {
+		s.stopSentinel()
+	}
 	return errors.Join(s.gateway.Close(), s.copies.close())
 }
 
@@ -76,8 +85,14 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	o.OlderServers = func() bool { return env.Catalog.State().Cluster.Level < catalog.LevelFieldExpiry }
 	o.Peek = s.peek
 	o.Login, o.LoginOptional = s.redisLogin, l == nil || !l.Policy.Login && !s.cfg.Login
+	if l != nil && s.cfg.Ports != (PortRange{}) && l.Addr().Network() == "tcp" {
+		o.Topology = s.newTopology(l)
+	}
 	if s.gateway, err = resp.New(o); err != nil {
 		return err
+	}
+	if t, ok := o.Topology.(*topology); ok {
+		s.stopSentinel = t.start()
 	}
 	env.Registry.MustRegister(s.gateway.Collector())
 	s.transfers.life, s.transfers.cancel = context.WithCancel(context.Background())

@@ -1,0 +1,225 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+	"golang.org/x/sync/singleflight"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/gateway/resp"
+	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/retry"
+)
+
+// catalogRetry is the pause after background work has failed at the catalog.
+const catalogRetry = time.Second
+
+// topology answers the gateway's questions as a Sentinel.
+type topology struct {
+	front   *Frontend
+	self    catalog.Sentinel
+	ports   portSet
+	listing singleflight.Group // listing lets concurrent clients share one read of all media.
+	// unanswered tells Watch that a server was passed over. It may only have been slow, which no event would show.
+	unanswered chan struct{}
+}
+
+var _ resp.Topology = (*topology)(nil)
+
+// database is a name that a user may use.
+type database struct {
+	name string
+	id   atoll.MediumID // id is 0 for a numbered database that nobody has written to.
+}
+
+func (s *Frontend) newTopology(l *listen.Listener) *topology {
+	_, port, _ := net.SplitHostPort(l.Addr().String())
+	return &topology{
+		front: s,
+		self:  catalog.Sentinel{Addr: net.JoinHostPort(s.cfg.Host, port), TLS: l.Policy.TLS, Login: l.Policy.Login || s.cfg.Login},
+		ports: portSet{front: s, host: hostOf(s.cfg.Addr), opening: semaphore.NewWeighted(1)},
+
+		unanswered: make(chan struct{}, 1),
+	}
+}
+
+// start opens the reserved ports and tells the other servers of this Sentinel, in the background until stop is called.
+func (t *topology) start() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for {
+			err := t.ports.reopenAll(ctx)
+			if err == nil {
+				err = t.front.env.Session().SetSentinel(ctx, t.self)
+			}
+			if err == nil || retry.Sleep(ctx, catalogRetry) != nil {
+				return
+			}
+			t.front.env.Log.Warn("Sentinel not registered; retrying", "err", err)
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// Master implements resp.Topology.
+func (t *topology) Master(ctx context.Context, user, name string) (resp.Master, error) {
+	d, err := t.find(ctx, user, name)
+	if err != nil {
+		return resp.Master{}, err
+	}
+	masters, err := t.locate(ctx, user, []database{d})
+	if len(masters) == 0 {
+		return resp.Master{}, err
+	}
+	return masters[0], nil
+}
+
+// find returns ErrNotExist for all that is not a database which the user may use.
+func (t *topology) find(ctx context.Context, user, name string) (database, error) {
+	missing := fmt.Errorf("database %.128q: %w", name, atoll.ErrNotExist)
+	if !resp.IsMasterName(name) {
+		return database{}, missing
+	}
+	rec, err := t.front.env.Router.Find(ctx, request(user, name))
+	if errors.Is(err, atoll.ErrNotExist) && resp.Numbered(name) {
+		return database{name: name}, nil
+	}
+	for _, refusal := range []error{atoll.ErrDenied, atoll.ErrInvalid, atoll.ErrConflict} {
+		if errors.Is(err, refusal) {
+			return database{}, missing
+		}
+	}
+	return database{name, rec.ID}, err
+}
+
+// Masters implements resp.Topology.
+func (t *topology) Masters(ctx context.Context, user string) ([]resp.Master, error) {
+	who, err := t.front.env.Auth.Identify(ctx, auth.LoggedIn(user))
+	if err != nil {
+		return nil, err
+	}
+	records, err := t.allDatabases(ctx)
+	if err != nil {
+		return nil, err
+	}
+	list := []database{{name: "db0"}}
+	for _, rec := range records {
+		name := rec.Name
+		if short := strings.TrimPrefix(name, user+"/"); request(user, short).Name == name {
+			name = short
+		}
+		switch {
+		case !who.May(auth.Write, rec.Owner) || !resp.IsMasterName(name) || request(user, name).Name != rec.Name:
+		case name == "db0":
+			list[0].id = rec.ID
+		default:
+			list = append(list, database{name, rec.ID})
+		}
+	}
+	return t.locateSome(ctx, user, list)
+}
+
+// allDatabases returns the names, ids and owners of all databases. The result must not be changed.
+func (t *topology) allDatabases(ctx context.Context) ([]catalog.Medium, error) {
+	list, err, _ := t.listing.Do("", func() (any, error) {
+		var list []catalog.Medium
+		err := t.front.env.Catalog.EachMedium(ctx, "", func(m catalog.Medium) {
+			if m.Kind == catalog.KindDB {
+				list = append(list, catalog.Medium{ID: m.ID, Name: m.Name, Owner: m.Owner})
+			}
+		})
+		return list, err
+	})
+	return list.([]catalog.Medium), err
+}
+
+// Monitored implements resp.Topology.
+func (t *topology) Monitored(ctx context.Context, user string) ([]resp.Master, error) {
+	ports, err := t.front.env.Catalog.RedisPorts(ctx)
+	if err != nil {
+		return nil, err
+	}
+	names := map[string]bool{}
+	for _, p := range ports {
+		names[p.Name] = true
+	}
+	var list []database
+	for name := range names {
+		if d, err := t.find(ctx, user, name); err == nil {
+			list = append(list, d)
+		} else if !errors.Is(err, atoll.ErrNotExist) {
+			return nil, err
+		}
+	}
+	return t.locateSome(ctx, user, list)
+}
+
+// locateSome is locate for lists, where a database without a port must not hide the others.
+func (t *topology) locateSome(ctx context.Context, user string, list []database) ([]resp.Master, error) {
+	masters, err := t.locate(ctx, user, list)
+	if errors.Is(err, atoll.ErrTooLarge) {
+		err = nil
+	}
+	return masters, err
+}
+
+// Ports implements resp.Topology.
+func (t *topology) Ports(ctx context.Context, user string, names []string) []int {
+	ports, err := t.ports.open(ctx, user, names)
+	if err != nil {
+		t.front.env.Log.Debug("port of a database not opened", "user", user, "err", err)
+	}
+	return ports
+}
+
+// Sentinels implements resp.Topology.
+func (t *topology) Sentinels() (addrs []string) {
+	for _, other := range t.others() {
+		addrs = append(addrs, other.Process.Sentinel.Addr)
+	}
+	slices.Sort(addrs)
+	return addrs
+}
+
+// Watch implements resp.Topology.
+func (t *topology) Watch(ctx context.Context, changed func()) {
+	env := t.front.env
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		for {
+			err := env.Catalog.WatchDatabases(ctx, changed)
+			if retry.Sleep(ctx, catalogRetry) != nil {
+				return
+			}
+			env.Log.Debug("watch of databases restarted", "err", err)
+		}
+	})
+	for known := []string(nil); ctx.Err() == nil; {
+		next := env.Catalog.Changed()
+		if now := t.Sentinels(); !slices.Equal(now, known) {
+			known = now
+			changed()
+		}
+		select {
+		case <-next:
+		case <-t.unanswered:
+			changed()
+		case <-ctx.Done():
+		}
+	}
+}
