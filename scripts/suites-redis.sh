@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the test suite of Redis 7.0.15 against the door for Redis, and then real job queues against
-# three servers; arguments are for go test.
+# Runs the test suite of Redis 7.0.15 against the door for Redis, and then real job queues and
+# Sentinel clients against three servers; arguments are for go test.
 # ATOLL_REDIS_SOURCE names a folder with that source. Without it Debian 12's source package is
 # fetched into a temporary one, which needs no root and leaves apt's own lists as they are.
 set -euo pipefail
@@ -37,5 +37,5 @@ ln -s "$(command -v redis-cli)" "$(command -v redis-benchmark)" "$dir/redis/src"
 ATOLL_REDIS_SOURCE=$dir/redis "${GO:-go}" test ./internal/gateway/resp -count=1 -timeout 1h -v -run TestRedisSuite "$@"
 
 timeout 600 npm install --silent --no-save --ignore-scripts --prefix "$dir/node" \
-  bullmq@5 bottleneck@2 ioredis@5 socket.io@4 socket.io-client@4 @socket.io/redis-adapter@8
+  bullmq@5 bottleneck@2 ioredis@5 redis@5 socket.io@4 socket.io-client@4 @socket.io/redis-adapter@8
 ATOLL_NODE_MODULES=$dir/node/node_modules "${GO:-go}" test ./e2e -count=1 -timeout 30m -v -run TestRedisApplications "$@"
