@@ -92,8 +92,11 @@ func (t *topology) locate(ctx context.Context, user string, list []database) (ma
 			for i, d := range batch {
 				switch head := heads[d.id]; {
 				case i < len(ports) && ports[i] != 0:
-					addr := net.JoinHostPort(hostOf(server.Process.Sentinel.Addr), strconv.Itoa(ports[i]))
-					masters = append(masters, resp.Master{Name: d.name, Addr: addr, Epoch: head.Epoch, RemotePrimary: server != self && server.Process.ID == head.Process})
+					isPrimary, primary := server.Process.ID == head.Process, t.front.env.Catalog.State().Processes[head.Process]
+					masters = append(masters, resp.Master{
+						Name: d.name, Addr: net.JoinHostPort(hostOf(server.Process.Sentinel.Addr), strconv.Itoa(ports[i])), Epoch: head.Epoch,
+						RemotePrimary: isPrimary && server != self, Provisional: !isPrimary && primary.Sentinel.Addr != "",
+					})
 				case server == self:
 					failed = err
 				default:

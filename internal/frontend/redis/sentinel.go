@@ -209,10 +209,10 @@ func (t *topology) Watch(ctx context.Context, changed func()) {
 			env.Log.Debug("watch of databases restarted", "err", err)
 		}
 	})
-	for known := []string(nil); ctx.Err() == nil; {
+	for known, leases := []string(nil), 0; ctx.Err() == nil; {
 		next := env.Catalog.Changed()
-		if now := t.Sentinels(); !slices.Equal(now, known) {
-			known = now
+		if now, count := t.Sentinels(), len(env.Catalog.State().Processes); !slices.Equal(now, known) || count != leases {
+			known, leases = now, count
 			changed()
 		}
 		select {

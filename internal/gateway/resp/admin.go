@@ -406,7 +406,7 @@ func (c *conn) describeClient() string {
 		last = "NULL"
 	}
 	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%s idle=0 flags=%s db=%s sub=%d psub=%d ssub=%d multi=%d qbuf=%d qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s user=%s redir=%d resp=%d lib-name=%s lib-ver=%s",
-		c.id, c.peer, c.at, c.fd, c.name, seconds(time.Since(c.born)), flag, strings.TrimPrefix(c.dbName, "db"),
+		c.id, c.peer, c.at, c.fd, c.name, seconds(time.Since(c.born)), flag, c.shownDatabase(),
 		len(c.subs.channels), len(c.subs.patterns), len(c.subs.shards), queued, len(c.parser.rest), len(c.out), cap(c.out)+cap(c.parser.rest), last, c.user, c.redirection(), c.proto, c.library.name, c.library.version)
 }
 

@@ -39,6 +39,14 @@ func (c *conn) login(user, password []byte, then func()) {
 // since its numbers mean what they always do.
 func (c *conn) confined() bool { return c.bound != "" && c.bound != "db0" }
 
+// shownDatabase returns the field db of CLIENT INFO, which libraries parse as a number.
+func (c *conn) shownDatabase() string {
+	if c.confined() {
+		return "0"
+	}
+	return strings.TrimPrefix(c.dbName, "db")
+}
+
 func (c *conn) meansBound(database []byte) bool {
 	name, _ := selected(database)
 	return name == c.bound || string(database) == "0"

@@ -31,6 +31,9 @@ type Master struct {
 	Epoch atoll.Epoch
 	// RemotePrimary says that Addr belongs to the database's primary, and that this is another server.
 	RemotePrimary bool
+	// Provisional says that Addr stands in for a primary that still has its lease. It is not announced,
+	// because clients may be reconnecting, and ioredis gives up for good if an event interrupts that.
+	Provisional bool
 }
 
 // Topology tells a Sentinel about the cluster. Its methods are called concurrently. It treats a

@@ -58,7 +58,7 @@ func (s *Server) locate(user string, find lookup) ([]Master, error) {
 	}
 	s.l.post(func() {
 		for _, m := range masters {
-			if known := s.masterState(user, m.Name); begun.After(known.lookedUp) {
+			if known := s.masterState(user, m.Name); begun.After(known.lookedUp) && (!m.Provisional || known.addr == "") {
 				if known.addr != "" && known.addr != m.Addr {
 					s.hub(user).announce(known.addr, m)
 				}
