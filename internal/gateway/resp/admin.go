@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,7 @@ func serverCommands() []commandRow {
 		{"command", -1, 0, 0, 0, 0, (*conn).describe},
 		{"info", -1, 0, 0, 0, 0, (*conn).info},
 		{"monitor", 1, 0, 0, 0, 0, (*conn).monitor},
+		{"sentinel", -2, notMulti, 0, 0, 0, (*conn).sentinel},
 		{"time", 1, 0, 0, 0, 0, (*conn).time},
 		{"dbsize", 1, read, 0, 0, 0, (*conn).dbsize},
 		{"flushdb", -1, write, 0, 0, 0, (*conn).flushdb},
@@ -84,7 +86,7 @@ func (c *conn) reset(_ *db.Tx, _ [][]byte) {
 	c.proto, c.name, c.mute = 2, "", muting{}
 	c.logout()
 	c.limits()
-	c.db, c.dbName = nil, "db0"
+	c.db, c.dbName = nil, cmp.Or(c.bound, "db0")
 	c.status("RESET")
 }
 
@@ -404,7 +406,7 @@ func (c *conn) describeClient() string {
 		last = "NULL"
 	}
 	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%s idle=0 flags=%s db=%s sub=%d psub=%d ssub=%d multi=%d qbuf=%d qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s user=%s redir=%d resp=%d lib-name=%s lib-ver=%s",
-		c.id, c.peer, c.at, c.fd, c.name, seconds(time.Since(c.born)), flag, strings.TrimPrefix(c.dbName, "db"),
+		c.id, c.peer, c.at, c.fd, c.name, seconds(time.Since(c.born)), flag, c.shownDatabase(),
 		len(c.subs.channels), len(c.subs.patterns), len(c.subs.shards), queued, len(c.parser.rest), len(c.out), cap(c.out)+cap(c.parser.rest), last, c.user, c.redirection(), c.proto, c.library.name, c.library.version)
 }
 
