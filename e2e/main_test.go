@@ -146,6 +146,7 @@ type result struct {
 // environ is the environment of the program under test: none of the user's.
 func environ(home string, extra ...string) []string {
 	env := []string{"PATH=" + os.Getenv("PATH"), "HOME=" + home, "XDG_RUNTIME_DIR=" + home, "TMPDIR=" + os.TempDir(), "LC_ALL=C"}
+	env = append(env, "ATOLL_FOLLOW_AFTER=0") // Primaries stay where the tests put them.
 	for _, keep := range []string{"GOROOT", "GOTOOLCHAIN", "GOFLAGS"} {
 		if v, ok := os.LookupEnv(keep); ok {
 			env = append(env, keep+"="+v)

@@ -128,6 +128,7 @@ func (c *cluster) start(t *testing.T, program, name string, flags ...string) *se
 		"--redis", redis, "--curve-auth", "strict", "--curve-sizes", "any",
 	}, flags...)...)
 	s.cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "ATOLL_CONFIG=/dev/null", "ATOLL_RUNTIME_DIR=" + home + ".run", "NOTIFY_SOCKET=" + home + ".notify"}
+	s.cmd.Env = append(s.cmd.Env, "ATOLL_FOLLOW_AFTER=0") // Remote media stay remote.
 	s.cmd.Dir, s.cmd.Stdout, s.cmd.Stderr = c.dir, log, log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.cmd.Start(); err != nil {

@@ -27,6 +27,9 @@ File system mounts, MiMei sessions, imports and running checks block the
 handover. With --force, mounts pause and follow the medium, and sessions and
 checks are disconnected. A mount on the old primary is slower afterwards.
 
+The medium then stays, even if its only busy clients are at another server. It
+follows clients again once that has not been so for 10 minutes.
+
 SERVER is a host name or API address, as listed by "atoll status". A server that
 shuts down cleanly hands over its active media automatically.`,
 		Example:           "  atoll move disk1 --to storage2\n  atoll move db0 --to 10.0.0.7:7400",

@@ -51,8 +51,8 @@
 //     hosts, are replaced when nothing else is to be repaired. Then nodes are balanced: a copyset of the
 //     fullest goes to the emptiest while their use differs by more than 5 %.
 //
-//   - D8: Which server is to have a medium open is decided by the rules O1 to O3
-//     (owners.go).
+//   - D8: Which server is to have a medium open is decided by the rules O1 to O7
+//     (owners.go, follow.go).
 //
 //   - D9: A medium that got fewer replicas than the default only because nodes were
 //     few gets more as nodes join. When no medium wants the old number any more, the

@@ -37,6 +37,7 @@ func (d device) version() (uint64, medium.State) {
 
 // Read implements nbd.Device.
 func (d device) Read(ctx context.Context, p []byte, off int64) error {
+	d.working.count(ctx, len(p))
 	begun := time.Now()
 	err := d.Volume.Read(ctx, p, off)
 	d.ops.Read.Observe(time.Since(begun).Seconds())
@@ -45,6 +46,7 @@ func (d device) Read(ctx context.Context, p []byte, off int64) error {
 
 // Write implements nbd.Device.
 func (d device) Write(ctx context.Context, b *host.Buffer, p []byte, off int64, fua bool) error {
+	d.working.count(ctx, len(p))
 	if d.working != nil {
 		if err := d.working.quota.Reserve(ctx, int64(len(p))); err != nil {
 			return err
@@ -73,6 +75,7 @@ func (d device) Flush(ctx context.Context) error {
 
 // Discard implements nbd.Device.
 func (d device) Discard(ctx context.Context, off, n int64, fua bool) error {
+	d.working.count(ctx, 0)
 	if d.working != nil {
 		if err := d.working.writers.begin(ctx); err != nil {
 			return err
@@ -87,6 +90,7 @@ func (d device) Discard(ctx context.Context, off, n int64, fua bool) error {
 
 // Zero implements nbd.Device.
 func (d device) Zero(ctx context.Context, off, n int64, punch, fua bool) error {
+	d.working.count(ctx, 0)
 	if d.working != nil {
 		if err := d.working.writers.begin(ctx); err != nil {
 			return err

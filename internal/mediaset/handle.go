@@ -27,9 +27,11 @@ type Handle struct {
 	quota  Quota
 	export Export
 	slot   EngineSlot
+	demand demand
 
 	// Set.mu guards the fields below.
 	refs      int
+	guards    []*Guard
 	movable   int        // movable counts the refs that can follow a handover.
 	idle      time.Time  // idle is when refs last fell to 0.
 	leave     func()     // leave cancels the work of Borrow. It is nil if none runs.

@@ -25,12 +25,13 @@ const (
 	handoverRetry = 2 * time.Second
 )
 
-// giveWay hands this server's media over whenever another is better connected, until ctx ends.
+// giveWay hands this server's media over whenever another is better connected or has their clients, until ctx ends.
 func (rt *Router) giveWay(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	var leaving, resigning sync.Map // The keys of both maps are the handles that a goroutine works on.
 	for lastFit := time.Now(); nextRound(ctx); {
+		rt.followClients(ctx, &wg) // Sharing these rounds spares an idle server another timer.
 		links, session := rt.cat.State().Links(), rt.session()
 		if !session.Valid() || !links.Outranked(session.ID()) {
 			lastFit = time.Now()

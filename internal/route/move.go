@@ -51,6 +51,11 @@ func (rt *Router) ServerNamed(text string) (catalog.Process, error) {
 
 // Move makes successor the primary of a medium that is open here or has no primary.
 func (rt *Router) Move(ctx context.Context, rec catalog.Medium, successor catalog.Process, force bool) (*atollv1.Volume, error) {
+	return rt.move(ctx, rec, successor, "moved", func() error { return rt.volumes.HandOver(ctx, rec, successor.ID, force) })
+}
+
+// move checks that successor answers, calls handOver, and has successor open the medium. The event begins with verb.
+func (rt *Router) move(ctx context.Context, rec catalog.Medium, successor catalog.Process, verb string, handOver func() error) (*atollv1.Volume, error) {
 	c, err := rt.Client(successor)
 	if err != nil {
 		return nil, err
@@ -62,7 +67,7 @@ func (rt *Router) Move(ctx context.Context, rec catalog.Medium, successor catalo
 		return nil, fmt.Errorf("move %q: server %s (%s) refused it: %w", rec.Name, successor.Host, successor.API, err)
 	}
 	begun := time.Now()
-	if err := rt.volumes.HandOver(ctx, rec, successor.ID, force); err != nil {
+	if err := handOver(); err != nil {
 		return nil, fmt.Errorf("move %q to server %s: %w", rec.Name, successor.Host, err)
 	}
 	closed := time.Since(begun)
@@ -71,7 +76,7 @@ func (rt *Router) Move(ctx context.Context, rec catalog.Medium, successor catalo
 		return nil, fmt.Errorf("%q was closed here, but server %s failed to open it: %w", rec.Name, successor.Host, err)
 	}
 	rt.log.Info("medium moved", "medium", rec.ID, "name", rec.Name, "to", successor.Host, "closed", closed, "dur", time.Since(begun))
-	rt.note(ctx, catalog.Event{Kind: "medium", Text: "moved to server " + successor.Host + " (" + successor.API + ")", Object: rec.Name, MediumKind: rec.Kind})
+	rt.note(ctx, catalog.Event{Kind: "medium", Text: verb + " to server " + successor.Host + " (" + successor.API + ")", Object: rec.Name, MediumKind: rec.Kind})
 	return out, nil
 }
 

@@ -3,6 +3,7 @@ package route
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -26,6 +27,8 @@ type Options struct {
 	// Note records an event.
 	Note func(context.Context, catalog.Event)
 	Log  *slog.Logger
+	// FollowAfter is how long a medium's only busy clients are at another server before it moves there; 0 is never.
+	FollowAfter time.Duration
 	// AfterLookup is for tests: Open calls it between finding a medium and opening it. It may be nil.
 	AfterLookup func()
 }
@@ -45,6 +48,7 @@ type Router struct {
 	links    linkTable
 	log      *slog.Logger
 
+	following   *following
 	afterLookup func()
 }
 
@@ -53,6 +57,7 @@ func New(o Options) *Router {
 	return &Router{
 		cat: o.Catalog, volumes: o.Media, exports: o.Exports, peers: o.Peers, identity: o.Identity, session: o.Session, note: o.Note,
 		auth: o.Auth, copies: o.Copies, leases: newLeases(o.Catalog), log: o.Log, afterLookup: o.AfterLookup,
+		following: newFollowing(o.FollowAfter),
 	}
 }
 

@@ -69,6 +69,9 @@ type Config struct {
 	// MaxConnections limits the clients of NBD, of Redis, and of the API with the gateways on its port.
 	MaxConnections int
 
+	// FollowAfter is the delay with which primaries follow their clients, or 0 if they do not.
+	FollowAfter time.Duration
+
 	// Key is where the cluster keys for encryption at rest come from.
 	Key crypt.Source
 
@@ -243,6 +246,8 @@ func settings() []setting {
 	add("scrub-every", "7d", "pause between a node's scrub passes", s, g)
 	s, g = span(func(c *Config) *time.Duration { return &c.EvictAfter })
 	add("evict-after", "10m", "how long a node keeps replicas that have moved to other nodes", s, g)
+	s, g = span(func(c *Config) *time.Duration { return &c.FollowAfter })
+	add("follow-after", "10s", "how long a medium's only busy clients are at another server before this one hands it over (0: never)", s, g)
 	s, g = span(func(c *Config) *time.Duration { return &c.TrashKeep })
 	add("trash-keep", "24h", "how long removed media stay in the trash (0: delete immediately)", s, g)
 	s, g = str(func(c *Config) *string { return &c.CurveAuth })

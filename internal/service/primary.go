@@ -57,7 +57,8 @@ func (b *Backend) moveVolumeHere(ctx context.Context, rec catalog.Medium, r *ato
 		return nil, fmt.Errorf("move %q: server %s is about to stop: %w", r.Name, successor.Host, atoll.ErrUnavailable)
 	}
 	if successor.ID == b.session().ID() { // The medium has no primary, or this server is its primary.
+		b.router.Hold(rec.ID)
 		return b.Volume(ctx, r.Name, true)
 	}
-	return b.router.Move(ctx, rec, successor, r.Force)
+	return b.router.MoveAndHold(ctx, rec, successor, r.Force)
 }

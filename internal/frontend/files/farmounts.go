@@ -145,11 +145,11 @@ func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
 	if err != nil || jerr != nil {
 		return cmpErr(err, jerr)
 	}
-	return f.serveVisit(ctx, conn, visit, fuse.Options{Name: q.Name, Root: root, Log: f.log})
+	return f.serveVisit(ctx, conn, visit, q.Path, fuse.Options{Name: q.Name, Root: root, Log: f.log})
 }
 
 // serveVisit answers a kernel elsewhere until it, the file system or this server ends.
-func (f *Mounts) serveVisit(ctx context.Context, conn net.Conn, visit *route.Local, o fuse.Options) error {
+func (f *Mounts) serveVisit(ctx context.Context, conn net.Conn, visit *route.Local, path string, o fuse.Options) error {
 	f.count(visit.Rec.ID, 1)
 	defer f.count(visit.Rec.ID, -1)
 	defer f.noteRemoteMount(conn, visit.Rec.ID, o)()
@@ -169,6 +169,8 @@ func (f *Mounts) serveVisit(ctx context.Context, conn net.Conn, visit *route.Loc
 		o.Versions = f.versions(o.Name, visit.Open)
 	}
 	o.Leaving = f.ctx.Done()
+	o.Usage = usageOf(visit, conn)
+	defer allowFollowing(visit, path, o)()
 	return fuse.Serve(ctx, visit.Engine.(*fs.FS), conn, o)
 }
 
@@ -227,7 +229,7 @@ func (d *fileGateway) mount(w http.ResponseWriter, r *http.Request) {
 	defer context.AfterFunc(f.cutoff, func() { _ = conn.Close() })()
 	_, err = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", r.Header.Get("Upgrade"))
 	if err == nil {
-		err = f.serveVisit(r.Context(), conn, visit, o)
+		err = f.serveVisit(r.Context(), conn, visit, path, o)
 	}
 	if err != nil {
 		f.log.Warn("mount of a client not served", "peer", r.RemoteAddr, "medium", name, "err", err)

@@ -237,6 +237,7 @@ func (f *Mounts) attach(ctx context.Context, m *fileMount, paused *fuse.Paused) 
 	var mount *fuse.Mount
 	if err == nil {
 		o := fuse.Options{Name: m.Name, Root: root, ReadOnly: r.ReadOnly, Flags: r.flags(), Place: f.place(m), Log: f.log}
+		o.Usage = usageOf(stay, nil)
 		if stay.Open == nil { // a version, or a mirror
 			o.ReadOnly = true
 		} else {
@@ -247,6 +248,7 @@ func (f *Mounts) attach(ctx context.Context, m *fileMount, paused *fuse.Paused) 
 		} else {
 			mount, err = fuse.Replace(m.Dir, o, func(dir string, o fuse.Options) (*fuse.Mount, error) { return fuse.New(files, dir, o) })
 		}
+		allowFollowingUntilLeave(stay, m.Path, o)
 	}
 	if err != nil {
 		stay.Leave()

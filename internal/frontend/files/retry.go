@@ -83,6 +83,7 @@ func (d *fileGateway) tryAtPrimary(w http.ResponseWriter, r *http.Request, name 
 		return false, nil
 	}
 	defer local.Leave()
+	local.Open.CountRequest(mediaset.Origin(r.TLS), 0)
 	files := local.Engine.(*fs.FS)
 	r = r.WithContext(context.WithValue(r.Context(), heldKey{}, held{name, files, local.Rec.ID}))
 	if !repeatable {

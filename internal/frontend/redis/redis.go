@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/frontend"
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/route"
 )
@@ -75,6 +76,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
 	o.OlderServers = func() bool { return env.Catalog.State().Cluster.Level < catalog.LevelFieldExpiry }
 	o.Peek = s.peek
+	o.Origin = mediaset.Origin
 	o.Login, o.LoginOptional = s.redisLogin, l == nil || !l.Policy.Login && !s.cfg.Login
 	if s.gateway, err = resp.New(o); err != nil {
 		return err
@@ -175,7 +177,7 @@ func (s *Frontend) openForRedis(ctx context.Context, user, name string, create b
 	if local.Open == nil && r.Action != auth.Write { // This is a version, not a mirror, which is closed when it advances.
 		opened.VersionOf = local.Rec.ID
 	}
-	return opened, nil
+	return s.allowFollowing(local.Open, opened), nil
 }
 
 // create makes a database for the user of a credential.

@@ -50,6 +50,8 @@ type Options struct {
 	Patient bool
 	// Leaving, when it is closed, has Serve pause the mount and return.
 	Leaving <-chan struct{}
+	// Usage reports on the mount to the primary that serves it. It may be nil.
+	Usage *Usage
 
 	Log *slog.Logger
 

@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -58,6 +59,7 @@ type responder struct {
 	link    link
 	library *gofuse.ProtocolServer
 	log     *slog.Logger
+	usage   *Usage
 	init    []byte // init is the kernel's INIT request.
 
 	cancel        context.CancelFunc // cancel ends raw.life.
@@ -79,6 +81,7 @@ type responder struct {
 // had, or the one of a ticket. Call start or end next, after the recovery if it has one.
 func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	s := &responder{link: l, log: o.Log, stopNotifying: func() {}}
+	s.usage = cmp.Or(o.Usage, new(Usage))
 	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), server: &notifier{send: l.notify, abandoned: make(chan struct{})}, f: f, root: o.Root, notices: newNotices(o.Log)}
 	r.life, s.cancel = context.WithCancel(context.Background())
 	r.waits, s.stopWaits = context.WithCancel(r.life)
@@ -165,6 +168,7 @@ func (s *responder) negotiate(init []byte) ([]byte, error) {
 
 // start begins to notify the kernel of other clients' changes.
 func (s *responder) start() {
+	s.usage.responder.Store(s)
 	r := s.raw
 	telling, stop := context.WithCancel(r.life)
 	stopped := make(chan struct{})
@@ -195,6 +199,7 @@ func (s *responder) handle(p []byte) {
 	if len(p) >= int(userRequestSize(like)) {
 		size = int(replySize(like, p))
 	}
+	s.usage.count(op, len(p)+min(size, maxTransfer))
 	switch {
 	case size > maxTransfer || op == opInit:
 		s.link.reply(replyTo(requestID(p), unix.EINVAL, nil), nil)

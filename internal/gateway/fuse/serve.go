@@ -70,6 +70,9 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 		pausing: make(chan struct{}), stopped: make(chan struct{}), ended: make(chan struct{}), over: make(chan struct{}),
 	}
 	c.pause = sync.OnceFunc(func() { close(c.pausing) })
+	if o.Usage != nil {
+		o.Usage.remote.Store(c)
+	}
 	limit := maxMessage
 	if o.RemoteUser != nil {
 		c.guard, limit = newScreen(), farMessage

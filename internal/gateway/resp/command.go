@@ -158,6 +158,9 @@ func (c *conn) call(cmd *command, a [][]byte) {
 		return
 	}
 	c.db.used = c.l.now
+	if c.defersWatch(cmd, a) {
+		return
+	}
 	d := c.db.DB
 	tx := c.l.tryTurn(d)
 	if tx == nil {
@@ -167,6 +170,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	}
 	need := cmd.demand(a)
 	if need == growsUnsized && targetsOtherDB(queued{cmd, a}, c.dbName) { // and is admitted there
+		c.noteSpan()
 		need = reads
 	}
 	if !c.admit(d, tx, need, a) {
@@ -175,6 +179,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 		return
 	}
 	c.uses(d)
+	c.countRequest(c.db)
 	c.wrote = c.wrote || need != reads
 	if c.l.s.events != "" {
 		c.listen(tx, d)
@@ -233,6 +238,8 @@ type opened struct {
 	fresh bool // of a database that is not there: looked for just now
 
 	replays bool // it is opened for a replay
+
+	scanned time.Time // A scan last returned a cursor at this time.
 }
 
 // idleAfter is how long an opened database that nobody uses is held.

@@ -94,6 +94,8 @@ type conn struct {
 	failures  *int64        // counts the request that runs if it fails; nil after its first error
 	rethrows  bool          // the error being sent was counted when a script's command failed
 
+	origin string // This names the server that forwards the client, if one does.
+
 	stopLoginWatch func() bool // It is nil unless a login can end the connection.
 
 	announcesWaits bool // see remotewait.go

@@ -161,6 +161,7 @@ func (c *conn) execOpen(p plan, again func()) {
 		}
 		c.wrote = true
 	}
+	c.noteTransaction(p)
 	c.runMulti(p, changed)
 }
 

@@ -101,6 +101,8 @@ type far struct {
 	reads    bool // it has commands whose replies the client may cache
 	blocking bool // it is one command, which may wait for other clients
 	watching bool // keys are watched there
+
+	firstWatch int // This is 1 plus the index in request of the WATCH that set watching, or 0.
 }
 
 // openAnywhere opens a database here or begins a session where it is open. While it moves
@@ -226,7 +228,9 @@ func (c *conn) forward(cmd *command, a [][]byte) {
 		f.unsafe = len(f.starts)
 	}
 	f.blocking = cmd.waits(a)
-	f.watching = f.watching || cmd.name == "watch"
+	if cmd.name == "watch" && !f.watching {
+		f.watching, f.firstWatch = true, len(f.starts)
+	}
 	f.mute = c.silent
 }
 
@@ -327,6 +331,7 @@ func (c *conn) sendFar() {
 			default:
 				f.request, f.starts, f.skip, f.blocking, f.multi = f.request[:0], f.starts[:0], 0, false, nil
 				f.mixed, f.unsafe, f.scripts, f.ids, f.reads = false, 0, nil, f.ids[:0], false
+				f.firstWatch = 0
 				if cap(f.request) > keptRequestBytes {
 					f.request, f.starts, f.ids = nil, nil, nil
 				}
@@ -343,6 +348,9 @@ func (c *conn) sendFar() {
 // takeBack has the commands that gathered for a session run where the database is now,
 // but for those at the beginning that are done.
 func (c *conn) takeBack(f *far, done int) {
+	if done < f.firstWatch { // The WATCH runs again, so no watch is lost.
+		f.watching = false
+	}
 	c.leaveFar()
 	m := f.multi
 	if m != nil && done > f.skip {

@@ -243,6 +243,7 @@ func (c *conn) scan(tx *db.Tx, a [][]byte) {
 
 // scanned begins the reply of a scan: the cursor after last, or 0 at the end.
 func (c *conn) scanned(last string) {
+	c.noteScan(last != "")
 	var n uint64
 	if last != "" {
 		n = c.l.s.cursors.keep(last)

@@ -33,6 +33,8 @@ type Database struct {
 	VersionOf atoll.MediumID
 	// Access, if not nil, ends when the user loses the permissions with which it was opened.
 	Access context.Context
+	// Count, if not nil, is called for each request, with the Options.Origin of a forwarded one and "" otherwise.
+	Count func(origin string, bytes int)
 }
 
 // User is who a client is. Users do not see each other's connections, messages and events.
@@ -73,6 +75,8 @@ type Options struct {
 	// OlderServers reports whether the cluster may have servers that lack the expiry of hash fields.
 	// Its commands are refused meanwhile, as such a primary would not know them. Nil is never.
 	OlderServers func() bool
+	// Origin names the server at the other end of a connection to ServePeers. It may be nil.
+	Origin func(*tls.ConnectionState) string
 	// Version is that of Atoll.
 	Version string
 	// MaxClients limits connections; 0 is 10000.
@@ -126,6 +130,8 @@ type Server struct {
 	opening map[string]*opening
 	scripts scripts
 
+	handovers handovers
+
 	stats    map[string]*userStats // by user
 	retired  totals                // what CONFIG RESETSTAT has taken from them
 	rejected int64                 // connections
@@ -162,6 +168,7 @@ func New(o Options) (*Server, error) {
 	s.running, s.endRunning = context.WithCancel(context.Background())
 	s.links, s.shared = make(map[string]*linkSet), make(map[string]sharedSetting)
 	s.cursors = newCursors()
+	s.handovers = handovers{pending: map[*db.DB]context.Context{}, spanned: map[string]time.Time{}}
 	s.scripts = newScripts(s)
 	s.mu.listeners = make(map[net.Listener]struct{})
 	s.commands, s.commandsByID = commandTable()
@@ -265,6 +272,7 @@ func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
 		c.mem.share = s.o.Memory.Share(budget.RedisForwarded)
 		c.user, c.dbName, c.proto, c.known, c.admin, c.relayed = g.User, g.DB, g.Proto, true, false, true
 		c.link, c.announcesWaits = g.Link, g.Waits
+		c.origin = s.originOf(peer)
 	}
 	c.mem.claim = c.mem.share.Claim()
 	s.total.Add(1)

@@ -41,9 +41,10 @@ func Main(m *testing.M) {
 	os.Exit(code)
 }
 
-// Flags returns the flags of a small server with its data in dir, followed by args.
+// Flags returns the flags of a small server with its data in dir, followed by args. Its media stay where the test
+// opens them, however long the test takes.
 func Flags(dir, listen string, args ...string) []string {
-	return append([]string{"--data", dir, "--listen", listen, "--nbd", "none", "--spare", "0", "--disk-limit", "4G", "--memory", "128M"}, args...)
+	return append([]string{"--data", dir, "--listen", listen, "--nbd", "none", "--spare", "0", "--disk-limit", "4G", "--memory", "128M", "--follow-after", "0"}, args...)
 }
 
 // GatewayFlags returns the flags of a server without disks that joins first, followed by args.

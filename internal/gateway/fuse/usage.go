@@ -1,0 +1,28 @@
+package fuse
+
+import "sync/atomic"
+
+// Usage tells a file system's primary about one mount that it serves.
+type Usage struct {
+	// Count is called with the size of each request and its answer.
+	Count func(bytes int)
+
+	responder atomic.Pointer[responder] // The responder is set once it has started.
+	remote    atomic.Pointer[remote]    // This is nil for a mount of this process.
+}
+
+// Resumable reports whether the mount would pause and go on if its file system were handed over now.
+func (u *Usage) Resumable() bool {
+	s, c := u.responder.Load(), u.remote.Load()
+	if s == nil || c != nil && !c.ready.Load() {
+		return false
+	}
+	return (s.raw.past == nil || !s.raw.past.hasLocks()) && s.raw.f.SessionsPortable()
+}
+
+// count counts a request, unless the kernel only frees its caches with it.
+func (u *Usage) count(op uint32, bytes int) {
+	if u.Count != nil && !isForget(op) {
+		u.Count(bytes)
+	}
+}

@@ -1,0 +1,191 @@
+package route_test
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/tiertest"
+)
+
+// followingPair starts two servers, of which the first hands media to their clients quickly.
+func followingPair(t *testing.T) (first, second *server.Server) {
+	first = servertest.New(t, "--disk", testDir(t), "--redis", "127.0.0.1:0", "--follow-after", "500ms")
+	return first, servertest.Join(t, first, "--redis", "127.0.0.1:0")
+}
+
+// keepBusy calls step with 1, 2 and so on until stop is called, and once more.
+func keepBusy(t *testing.T, step func(n int)) (stop func()) {
+	var stopped atomic.Bool
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for n, last := 1, false; !last && !t.Failed(); n++ {
+			last = stopped.Load()
+			step(n)
+		}
+	})
+	stop = func() {
+		stopped.Store(true)
+		wg.Wait()
+	}
+	t.Cleanup(stop)
+	return stop
+}
+
+// useVolume returns a step that writes to a volume through a server, and reads that back.
+func useVolume(t *testing.T, s *server.Server, name string) func(int) {
+	c := dialNBD(t, s, name)
+	return func(n int) {
+		data := fmt.Append(nil, n)
+		got := make([]byte, len(data))
+		err := c.WriteAt(t.Context(), data, 0, false)
+		if err == nil {
+			err = c.ReadAt(t.Context(), got, 0)
+		}
+		if err != nil || !bytes.Equal(got, data) {
+			t.Errorf("%s holds %q, want %q: %v", name, got, data, err)
+		}
+	}
+}
+
+func handOver(t *testing.T, name string, from, to *server.Server) error {
+	h, ok := clienttest.Handle(from, name)
+	if !ok {
+		return atoll.ErrNotExist
+	}
+	return h.HandOverTransparently(t.Context(), to.Env().Session().ID())
+}
+
+func TestPrimaryFollowsClients(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	first, second := followingPair(t)
+	create(t, first, "disk1", "writeback")
+	idle := dialNBD(t, first, "disk1")
+	dialRedis(t, first).Want("+OK", "SET key value")
+	redis := dialRedis(t, second)
+	defer keepBusy(t, useVolume(t, second, "disk1"))()
+	defer keepBusy(t, func(int) { redis.Want("value", "GET key") })()
+	eventually(t, "the volume follows", func() bool { return isOpen(second, "disk1") })
+	eventually(t, "the database follows", func() bool { return isOpen(second, "db0") })
+	clienttest.NoError(t, idle.Flush(t.Context()))
+}
+
+func TestMovedAndPinnedMediaStay(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	first, second := followingPair(t)
+	for _, name := range []string{"moved", "pinned", "control1", "control2"} {
+		create(t, first, name, "writeback")
+	}
+	dialNBD(t, first, "control1")
+	dialNBD(t, first, "control2")
+	_, release := clienttest.Hold(t, first, "pinned")
+	defer keepBusy(t, useVolume(t, second, "pinned"))()
+	defer keepBusy(t, useVolume(t, second, "moved"))()
+	moveTo(t, second, "moved", first)
+	for _, name := range []string{"control1", "control2"} { // The others have had twice the time that these need.
+		stop := keepBusy(t, useVolume(t, second, name))
+		eventually(t, "another volume follows", func() bool { return isOpen(second, name) })
+		stop()
+	}
+	if moved, pinned := isOpen(first, "moved"), isOpen(first, "pinned"); !moved || !pinned {
+		t.Errorf("the moved volume has stayed: %v; the pinned one: %v", moved, pinned)
+	}
+	release()
+	eventually(t, "the volume follows without its pin", func() bool { return isOpen(second, "pinned") })
+}
+
+func TestFollowingAbortsNoTransaction(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	from, to := servertest.Pair(t)
+	dialRedis(t, from).Want("+OK", "SET key value")
+	for i, s := range []*server.Server{from, to} {
+		c := dialRedis(t, s)
+		defer keepBusy(t, func(n int) {
+			c.Want("+OK", "WATCH key")
+			c.Want("+OK", "MULTI")
+			c.Want("+QUEUED", fmt.Sprint("INCR n", i))
+			if c.Want("*1", "EXEC"); !t.Failed() {
+				c.Want(fmt.Sprint(":", n), "") // An empty line is no command.
+			}
+		})()
+	}
+	for range 4 {
+		eventually(t, "the database leaves", func() bool { return t.Failed() || handOver(t, "db0", from, to) == nil })
+		from, to = to, from
+	}
+}
+
+func TestRedisStateKeepsDatabase(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	first, second := servertest.Pair(t)
+	dialRedis(t, first).Want("+OK", "SET key value")
+	c := dialRedis(t, second)
+	c.Want("+OK", "WATCH key")
+	want(t, handOver(t, "db0", first, second), atoll.ErrBusy)
+	c.Want("+OK", "MULTI")
+	c.Want("+QUEUED", "SELECT 1")
+	c.Want("+QUEUED", "SET key value")
+	c.Want("*2", "EXEC")
+	for _, name := range []string{"db0", "db1"} { // The same transaction would fail if they had different primaries.
+		want(t, handOver(t, name, first, second), atoll.ErrBusy)
+	}
+}
+
+func TestFileSystemFollowsMount(t *testing.T) {
+	tiertest.Extended(t)
+	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
+		t.Skip("needs root and /dev/fuse")
+	}
+	idle, busy := clienttest.MountPoint(t), clienttest.MountPoint(t)
+	first, second := followingPair(t)
+	succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
+	_, release := clienttest.Hold(t, first, "files")
+	clienttest.Mount(t, first, "files", "", idle)
+	dir, renamed := filepath.Join(idle, "dir"), filepath.Join(idle, "renamed")
+	clienttest.NoError(t, os.Mkdir(dir, 0o700))
+	clienttest.Mount(t, second, "files", "dir", busy)
+	f, err := os.Create(filepath.Join(busy, "locked"))
+	clienttest.NoError(t, err)
+	defer f.Close()
+	clienttest.NoError(t, syscall.Flock(int(f.Fd()), syscall.LOCK_EX))
+
+	clienttest.NoError(t, os.Rename(dir, renamed))
+	release()
+	want(t, handOver(t, "files", first, second), atoll.ErrBusy) // The second mount could not resume.
+	clienttest.NoError(t, os.Rename(renamed, dir))
+
+	var last []byte
+	stop := keepBusy(t, func(n int) {
+		last = fmt.Append(nil, n)
+		if _, err := f.WriteAt(last, 0); err != nil {
+			t.Error(err)
+		}
+		for i := range 10 { // No cache can answer these lookups.
+			_, _ = os.Stat(filepath.Join(busy, fmt.Sprint(n, ".", i)))
+		}
+	})
+	eventually(t, "the file system follows", func() bool { return isOpen(second, "files") })
+	stop()
+	clienttest.NoError(t, f.Sync())
+	other, err := os.Open(filepath.Join(dir, "locked"))
+	clienttest.NoError(t, err)
+	defer other.Close()
+	want(t, syscall.Flock(int(other.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK)
+	if got, err := os.ReadFile(other.Name()); err != nil || !bytes.Equal(got, last) {
+		t.Errorf("the other mount reads %q, want %q: %v", got, last, err)
+	}
+}
