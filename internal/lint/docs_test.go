@@ -40,6 +40,7 @@ var formats = []struct{ title, file string }{
 	{"Wire: frames between members", "internal/wire/format.go"},
 	{"NBD: memory shared with clients", "internal/gateway/nbd/shared.go"},
 	{"NBD: attachments", "internal/gateway/nbd/attachment.go"},
+	{"NBD: locations for reads from a local replica", "internal/frontend/nbd/locateformat.go"},
 	{"Servers: the history of load and capacity", "internal/history/format.go"},
 	{"Remotes: copies in an object store", "internal/remote/format.go"},
 	{"Remotes: the description of a copy", "internal/offsite/metadata.go"},

@@ -19,8 +19,8 @@ import (
 func (s *Server) newFrontends() []frontend.Frontend {
 	c := s.cfg
 	s.nbd = nbdfront.New(nbdfront.Config{
-		Volumes: s.exports,
-		Addr:    s.nbdTCP(), Socket: s.nbdSocket(), Reach: s.self.Reach, Login: loginChoice(c.NBDAuth), TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSCA: c.TLSCA,
+		Volumes: s.exports, Nodes: s.nodes,
+		Addr: s.nbdTCP(), Socket: s.nbdSocket(), Reach: s.self.Reach, Login: loginChoice(c.NBDAuth), TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSCA: c.TLSCA,
 	})
 	s.redis = redisfront.New(redisfront.Config{Addr: c.Redis, Optional: c.origins["redis"] == "default", Login: c.RedisAuth == "users"})
 	s.files = filesfront.New(filesfront.Config{Dir: s.home.Path(), Demo: s.opts.Demo, Keys: s.keys, Holder: s.opts.MountHolder})

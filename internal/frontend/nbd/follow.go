@@ -591,6 +591,7 @@ type remoteDevice struct {
 	set     *followers
 	primary *route.Remote
 	export  string
+	replica replicaReader
 	life    context.Context // This context bounds the device's calls.
 	closed  chan struct{}   // The channel is closed after close, once no change is in flight.
 	mu      struct {
@@ -631,6 +632,7 @@ func (fs *followers) dialWith(ctx context.Context, primary *route.Remote, export
 	f := &remoteDevice{Client: c, set: fs, primary: primary, export: export, life: fs.life, closed: make(chan struct{})}
 	f.mu.contextConns = map[string]*nbd.Client{}
 	f.size.Store(c.Size())
+	f.replica.attachment = o.Attachment
 	return f, nil
 }
 
@@ -689,6 +691,9 @@ func (f *remoteDevice) ReadOnly() bool { return f.Features().ReadOnly }
 
 // Read implements nbd.Device.
 func (f *remoteDevice) Read(_ context.Context, p []byte, off int64) error {
+	if f.readReplica(p, off) {
+		return nil
+	}
 	return f.ReadAt(f.life, p, off)
 }
 

@@ -7,12 +7,17 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/frontend"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/stream"
 )
 
 // ALPN names the NBD gateway among servers.
@@ -24,6 +29,7 @@ type Volumes interface {
 	List(ctx context.Context, seen func(catalog.Medium) bool) ([]nbd.ExportInfo, error)
 	Stat(ctx context.Context, name string) (nbd.Info, error)
 	nbd.ContextLister
+	Locate(ctx context.Context, origin string, r export.LocateRequest) (volume.Located, bool)
 }
 
 // Config holds the settings of the NBD gateway.
@@ -33,13 +39,16 @@ type Config struct {
 	Reach                  func(addr string) string // Reach returns the address by which others reach addr.
 	Login                  listen.Login             // Login says whether TCP clients must be users or have keys.
 	TLSCert, TLSKey, TLSCA string                   // These files replace the cluster's certificates.
+
+	// Nodes reads the local replicas.
+	Nodes *stream.Nodes
 }
 
 // Frontend serves volumes over NBD.
 type Frontend struct {
 	cfg       Config
 	followers *followers
-	watchers  sync.WaitGroup // The watchers are the goroutines of hangupAfter.
+	watchers  sync.WaitGroup // Each watcher closes one connection when another ends.
 
 	// Start sets the following fields.
 	env     *frontend.Env
@@ -47,6 +56,8 @@ type Frontend struct {
 	policy  listen.Policy // The policy applies to TCP clients.
 	nbdAddr string
 	started atomic.Bool
+
+	replicaBytes prometheus.Counter
 }
 
 var _ frontend.Frontend = (*Frontend)(nil)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/frontend"
@@ -32,6 +34,11 @@ func (s *Frontend) Start(ctx context.Context, env *frontend.Env) error {
 			return err
 		}
 	}
+	s.replicaBytes = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "atoll_nbd_replica_read_bytes_total", Help: "Bytes that the gateway read from replicas itself instead of through a remote primary.",
+	})
+	env.Registry.MustRegister(s.replicaBytes)
+	env.Listen.HandlePeers(locateALPN, s.serveLocations)
 	o.Listeners = append(o.Listeners, env.Listen.Peer(ALPN))
 	s.nbd = nbd.Serve(o)
 	s.cfg.Volumes.SetNBD(s.nbd)

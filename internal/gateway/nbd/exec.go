@@ -158,7 +158,7 @@ func (c *conn) runRead(r *request) {
 		return
 	}
 	r.startRuns(n, maxReadRuns)
-	if n >= holeReadBytes {
+	if n >= holeReadBytes && !isDense(c.dev, n) {
 		if err := c.dev.Extents(c.ctx, int64(r.off), n, r.addHole); err != nil {
 			c.failWith(r, err, r.off)
 			return

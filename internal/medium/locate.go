@@ -1,0 +1,62 @@
+package medium
+
+import "github.com/atollstore/atoll/internal/atoll"
+
+// Extent is a run of blocks as the nodes store it.
+type Extent struct {
+	Segment atoll.SegmentID
+	Block   atoll.BlockNo
+	Blocks  atoll.BlockNo
+}
+
+// Locate returns where the first of n blocks are stored now, after any compaction. It returns false unless
+// each replica has them in plain text, or if finding them needs a read. The segment may be removed at any time.
+func (m *Medium) Locate(o atoll.Ordinal, block, n atoll.BlockNo) (Extent, bool) {
+	if l := m.line.Load(); l != nil && o < l.base {
+		if i := l.find(o); i >= 0 {
+			return l.from[i].locate(o, block, n)
+		}
+		return Extent{}, false
+	}
+	s := m.table.at(o)
+	if s == nil || s.getSalt() != 0 {
+		return Extent{}, false
+	}
+	if r := s.remap.Load(); r != nil {
+		if to, at, run, ok := r.find(block); ok {
+			s, o, block, n = m.table.at(to), to, at, min(n, run)
+		} else {
+			n = min(n, run)
+		}
+	}
+	if s == nil {
+		return Extent{}, false
+	}
+	return s.body(m.id, o).extent(state(s.info.Load()), block, n)
+}
+
+// locate is Medium.Locate by the manifest and the remaps that earlier reads have loaded.
+func (f *foreign) locate(o atoll.Ordinal, block, n atoll.BlockNo) (Extent, bool) {
+	k := f.now.Load()
+	if k == nil || k.entry(o).Salt != 0 {
+		return Extent{}, false
+	}
+	if !k.entry(o).Remap.IsZero() {
+		r, loaded := k.remaps.Load(o)
+		if !loaded {
+			return Extent{}, false
+		}
+		to, at, run, ok := r.(*remap).find(block)
+		if !ok {
+			return Extent{}, false
+		}
+		o, block, n = to, at, min(n, run)
+	}
+	e := k.entry(o)
+	return e.body(f.id, o).extent(e.State, block, n)
+}
+
+// extent returns some blocks of a segment, and whether the segment exists as replicas.
+func (b body) extent(st state, block, n atoll.BlockNo) (Extent, bool) {
+	return Extent{b.seg, block, n}, n > 0 && (st == stateOpen || st == stateLive) && !b.shape.IsCoded()
+}
