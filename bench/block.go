@@ -25,7 +25,7 @@ var blockRows = []workload{
 	{name: "4K randread QD32", pattern: "randread", blockSize: page, depth: 32, brief: true, goals: []rowGoal{rateGoal("bare", 0.6)}},
 	{name: "1M seqwrite QD8", pattern: "write", blockSize: piece, depth: 8, goals: streamGoals},
 	{name: "1M newwrite QD8", pattern: "write", blockSize: piece, depth: 8, newSpace: true, goals: streamGoals},
-	{name: "1M seqread QD8", pattern: "read", blockSize: piece, depth: 8, goals: []rowGoal{rateGoal("bare", 0.95)}},
+	{name: "1M seqread QD8", pattern: "read", blockSize: piece, depth: 8, goals: []rowGoal{rateGoal("bare", 0.95)}, gatewayGoal: 0.85},
 }
 
 // streamGoals allow for three replicas on one disk.

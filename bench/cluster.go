@@ -86,6 +86,7 @@ func (c *cluster) start(ctx context.Context) error {
 		"--listen", c.address()}, c.args...)
 	cmd := exec.Command(c.bin, args...)
 	cmd.Stderr = os.Stderr
+	cmd.Env = append(os.Environ(), "ATOLL_FOLLOW_AFTER=0") // A gateway stays one. Older binaries would refuse the flag.
 	if err := c.host.within(cmd.Start); err != nil {
 		return fmt.Errorf("start %s: %w", c.bin, err)
 	}

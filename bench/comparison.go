@@ -24,6 +24,8 @@ type workload struct {
 	clients   int  // clients counts the busy clients, if there are several volumes.
 	neighbour bool // The row measures one extra, nearly idle client.
 	goals     []rowGoal
+
+	gatewayGoal float64 // If set, this is the least rate of the target gateway, as a part of that of three.
 }
 
 // measureFunc measures a row once.

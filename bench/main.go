@@ -57,6 +57,9 @@ func parts() []part {
 		{scenario{"filled", (*versionsBench).filled}, 5, 3 * time.Second, filledRows},
 		{scenario{"delay", (*versionsBench).delay}, 5, time.Second, delayRows(nil)},
 		{scenario{"crowd", (*versionsBench).crowd}, 5, 2 * time.Second, crowdRows},
+		{followScenario("volume", volumeSteps), 5, time.Second, nil},
+		{followScenario("db", databaseSteps), 5, time.Second, nil},
+		{followScenario("fs", mountSteps), 5, time.Second, nil},
 	}
 	for _, s := range scenarios {
 		all = append(all, part{s, 3, 5 * time.Second, nil})

@@ -80,8 +80,9 @@ func (r *comparison) reportGoals(w io.Writer, row workload, summaries map[string
 			}
 			fmt.Fprintln(w, strings.TrimRight(fmt.Sprintf(line, t.name+":", g.what, number(value), verdict), " "))
 		}
-		if plain, measured := summaries["three"]; measured && t.name == "encrypted" {
-			f := figure{goal: goal{least: 0.9}, values: []float64{s.rate / plain.rate}}
+		least := map[string]float64{"encrypted": 0.9, "gateway": row.gatewayGoal}[t.name]
+		if plain, measured := summaries["three"]; measured && least > 0 {
+			f := figure{goal: goal{least: least}, values: []float64{s.rate / plain.rate}}
 			verdict := fmt.Sprintf("%7s %s (CPU %s)", f.goal, f.verdict(), number(s.cpu/plain.cpu))
 			fmt.Fprintf(w, line+"\n", t.name+":", "rate, of three", number(f.values[0]), verdict)
 		}
