@@ -335,7 +335,13 @@ func TestLong(t *testing.T) {
 	}
 	limit, err := time.ParseDuration(os.Getenv("CHAOS_TIME"))
 	must(t, err)
+	t.Setenv("CHAOS_FOLLOW_AFTER", roamingDelay)
 	d := newDrill(t, rand.Uint64())
+	moves, err := d.load.AddRoaming(t.Context(), 1)
+	must(t, err)
+	defer func() {
+		t.Logf("the roaming volume moved %d times, the database %d times", moves[0].Load(), moves[1].Load())
+	}()
 	d.addRegisters(t, statusGoal)
 	end := time.Now().Add(limit)
 	for round := 1; time.Now().Before(end); round++ {

@@ -20,7 +20,7 @@ func (l *Load) addBlocks(ctx context.Context, seed uint64) error {
 	}
 	for i, s := range []*Server{l.c.Servers[1], l.c.Servers[3]} {
 		l.add("writeback volume", s, 20*time.Millisecond, &blockClient{
-			c: l.c, at: s, seed: seed, first: i * blocksEach, rng: rand.New(rand.NewPCG(seed, uint64(i))),
+			c: l.c, at: s, volume: writebackVolume, seed: seed, first: i * blocksEach, rng: rand.New(rand.NewPCG(seed, uint64(i))),
 		})
 	}
 	return nil
@@ -32,6 +32,7 @@ func (l *Load) addBlocks(ctx context.Context, seed uint64) error {
 type blockClient struct {
 	c      *Cluster
 	at     *Server
+	volume string
 	seed   uint64
 	first  int
 	rng    *rand.Rand
@@ -47,7 +48,7 @@ func (c *Cluster) dialVolume(ctx context.Context, s *Server, name string) (*nbd.
 
 func (b *blockClient) connect(ctx context.Context) (err error) {
 	if b.conn == nil {
-		b.conn, err = b.c.dialVolume(ctx, b.at, writebackVolume)
+		b.conn, err = b.c.dialVolume(ctx, b.at, b.volume)
 	}
 	return err
 }

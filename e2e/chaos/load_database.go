@@ -32,6 +32,7 @@ func (l *Load) addDatabase(ctx context.Context, _ uint64) error {
 // redisConn is a connection to the Redis port on a server's own loopback.
 type redisConn struct {
 	at     *Server
+	db     int // Any other database than 0 has a single client.
 	client *redis.Client
 }
 
@@ -40,7 +41,7 @@ func (r *redisConn) redis() *redis.Client {
 	if r.client == nil {
 		r.client = redis.NewClient(&redis.Options{
 			Addr: "127.0.0.1:6380", Dialer: r.at.Dial, DialerRetries: 1, MaxRetries: -1, PoolSize: 1, Protocol: 2,
-			DisableIdentity: true, ContextTimeoutEnabled: true, ReadTimeout: stepTimeout,
+			DisableIdentity: true, ContextTimeoutEnabled: true, ReadTimeout: stepTimeout, DB: r.db,
 		})
 	}
 	return r.client
@@ -63,7 +64,12 @@ func (r *redisConn) connect(ctx context.Context) error {
 }
 
 // key returns a key that belongs to the clients at this server.
-func (r *redisConn) key(name string) string { return r.at.Name + ":" + name }
+func (r *redisConn) key(name string) string {
+	if r.db != 0 {
+		return name
+	}
+	return r.at.Name + ":" + name
+}
 
 // refused reports whether an error promises that the command changed nothing.
 func refused(err error) bool {

@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -45,6 +46,7 @@ func (s *Server) API() string { return net.JoinHostPort(s.Addr, apiPort) }
 
 // environ is the environment of the program: none of the user's.
 func (s *Server) environ(extra ...string) []string {
+	extra = append(extra, "ATOLL_FOLLOW_AFTER="+cmp.Or(os.Getenv("CHAOS_FOLLOW_AFTER"), "0")) // Most tests choose the primaries.
 	return append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.dir, "XDG_RUNTIME_DIR=" + s.dir, "TMPDIR=" + s.w.Dir, "LC_ALL=C", "ATOLL_TEST_FAULTS=1"}, extra...)
 }
 
