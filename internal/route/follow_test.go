@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -18,9 +19,9 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// followingPair starts two servers, of which the first hands media to their clients quickly.
+// followingPair starts two servers, of which the first hands media to their clients after a single sample.
 func followingPair(t *testing.T) (first, second *server.Server) {
-	first = servertest.New(t, "--disk", testDir(t), "--redis", "127.0.0.1:0", "--follow-after", "500ms")
+	first = servertest.New(t, "--disk", testDir(t), "--redis", "127.0.0.1:0", "--follow-after", "250ms")
 	return first, servertest.Join(t, first, "--redis", "127.0.0.1:0")
 }
 
@@ -42,18 +43,20 @@ func keepBusy(t *testing.T, step func(n int)) (stop func()) {
 	return stop
 }
 
-// useVolume returns a step that writes to a volume through a server, and reads that back.
+// useVolume returns a step that writes to a volume through a server, and reads that back. The read is large, so
+// that a few steps a second make a busy client.
 func useVolume(t *testing.T, s *server.Server, name string) func(int) {
 	c := dialNBD(t, s, name)
+	got := bytes.Repeat([]byte{1}, 1<<20)
+	clienttest.NoError(t, c.WriteAt(t.Context(), got, 0, false))
 	return func(n int) {
 		data := fmt.Append(nil, n)
-		got := make([]byte, len(data))
 		err := c.WriteAt(t.Context(), data, 0, false)
 		if err == nil {
 			err = c.ReadAt(t.Context(), got, 0)
 		}
-		if err != nil || !bytes.Equal(got, data) {
-			t.Errorf("%s holds %q, want %q: %v", name, got, data, err)
+		if err != nil || !bytes.HasPrefix(got, data) {
+			t.Errorf("%s holds %q, want %q: %v", name, got[:len(data)], data, err)
 		}
 	}
 }
@@ -75,7 +78,13 @@ func TestPrimaryFollowsClients(t *testing.T) {
 	dialRedis(t, first).Want("+OK", "SET key value")
 	redis := dialRedis(t, second)
 	defer keepBusy(t, useVolume(t, second, "disk1"))()
-	defer keepBusy(t, func(int) { redis.Want("value", "GET key") })()
+	defer keepBusy(t, func(int) {
+		const pipeline = 50
+		redis.Want("value", strings.Repeat("GET key\r\n", pipeline))
+		for range pipeline - 1 {
+			redis.Want("value", "") // An empty line is no command.
+		}
+	})()
 	eventually(t, "the volume follows", func() bool { return isOpen(second, "disk1") })
 	eventually(t, "the database follows", func() bool { return isOpen(second, "db0") })
 	clienttest.NoError(t, idle.Flush(t.Context()))
@@ -92,8 +101,9 @@ func TestMovedAndPinnedMediaStay(t *testing.T) {
 	dialNBD(t, first, "control2")
 	_, release := clienttest.Hold(t, first, "pinned")
 	defer keepBusy(t, useVolume(t, second, "pinned"))()
-	defer keepBusy(t, useVolume(t, second, "moved"))()
+	step := useVolume(t, second, "moved")
 	moveTo(t, second, "moved", first)
+	defer keepBusy(t, step)()
 	for _, name := range []string{"control1", "control2"} { // The others have had twice the time that these need.
 		stop := keepBusy(t, useVolume(t, second, name))
 		eventually(t, "another volume follows", func() bool { return isOpen(second, name) })
