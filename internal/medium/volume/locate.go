@@ -66,12 +66,23 @@ func locateRuns(locs []atoll.Location, locate Locator) (Located, bool) {
 		if locs[0] != 0 {
 			e, ok = locate(locs[0].Ordinal(), locs[0].Block(), e.Blocks)
 		}
-		if !ok || len(found.Extents) > len(found.Checks)/minLocatedRun {
+		if found.add(e); !ok || len(found.Extents) > 1+len(found.Checks)/minLocatedRun {
 			return Located{}, false
 		}
-		found.Extents, locs = append(found.Extents, e), locs[e.Blocks:]
+		locs = locs[e.Blocks:]
 	}
 	return found, true
+}
+
+// add appends an extent, or extends the last one: compaction can make neighbours of scattered locations.
+func (l *Located) add(e medium.Extent) {
+	if n := len(l.Extents); n > 0 {
+		if last := &l.Extents[n-1]; last.Segment == e.Segment && last.Block+last.Blocks == e.Block {
+			last.Blocks += e.Blocks
+			return
+		}
+	}
+	l.Extents = append(l.Extents, e)
 }
 
 // Read fills p with the range that was located at off, and verifies every page. p has the range's length.
