@@ -29,7 +29,7 @@ func TestLocateFollowsCompaction(t *testing.T) {
 		m.Live(ordinal, 2)
 		must(t, m.Roll(ctx, catalog.Hot))
 		must(t, m.Checkpoint(ctx, m.Mark(ctx), []byte("root")))
-		must(t, m.Move(ctx, ordinal, []medium.Run{{Ordinal: ordinal, Block: block + 1, Blocks: 2}}))
+		must(t, m.Move(ctx, ordinal, []medium.Run{{Kind: kindPut, Ordinal: ordinal, Block: block + 1, Blocks: 2}}))
 
 		found, ok := m.Locate(ordinal, block+1, 3)
 		if rec := m.Info(); ok == rec.Encrypted() {
