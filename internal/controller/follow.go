@@ -17,7 +17,7 @@ import (
 //	O6  A medium that was moved on request stays, until no sample has met O4 for holdDelays.
 //	O7  A medium follows only between two healthy servers, and not to an older release.
 const (
-	busyRate      = 50
+	busyRate      = 20
 	dominance     = 10
 	maxDepartures = 3
 	forgetDelays  = 360

@@ -51,7 +51,7 @@ func TestFollowingRule(t *testing.T) {
 		{"beside light ones", false, steady(requestRates{"a": 50, "b": 1000, "c": 50}), []int{10}},
 		{"beside a busy local one", false, steady(requestRates{"a": 101, "b": 1000}), nil},
 		{"two remote servers", false, steady(requestRates{"b": 1000, "c": 500}), nil},
-		{"a light client", false, steady(requestRates{"b": 49}), nil},
+		{"a light client", false, steady(requestRates{"b": 19}), nil},
 		{"bursts", false, inTurn(8, b, nil), nil},
 		{"short turns", false, inTurn(8, b, c), nil},
 		{"turns of 30 s", false, inTurn(30, b, a), []int{10, 40}},
