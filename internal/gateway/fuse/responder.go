@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -59,6 +60,7 @@ type responder struct {
 	link    link
 	library *gofuse.ProtocolServer
 	log     *slog.Logger
+	usage   *Usage
 	init    []byte // init is the kernel's INIT request.
 
 	cancel        context.CancelFunc // cancel ends raw.life.
@@ -81,6 +83,7 @@ type responder struct {
 // had, or the one of a ticket. Call start or end next, after the recovery if it has one.
 func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	s := &responder{link: l, log: o.Log, stopNotifying: func() {}}
+	s.usage = cmp.Or(o.Usage, new(Usage))
 	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), server: &notifier{send: l.notify, abandoned: make(chan struct{})}, f: f, root: o.Root, notices: newNotices(o.Log)}
 	r.life, s.cancel = context.WithCancel(context.Background())
 	r.waits, s.stopWaits = context.WithCancel(r.life)
@@ -170,6 +173,7 @@ func (s *responder) negotiate(init []byte) ([]byte, error) {
 
 // start begins to notify the kernel of other clients' changes.
 func (s *responder) start() {
+	s.usage.responder.Store(s)
 	r := s.raw
 	telling, stop := context.WithCancel(r.life)
 	stopped := make(chan struct{})
@@ -201,6 +205,7 @@ func (s *responder) handle(p []byte) {
 	if len(p) >= int(userRequestSize(like)) {
 		size = int(replySize(like, p))
 	}
+	s.usage.count(op, len(p)+min(size, maxTransfer))
 	switch {
 	case size > maxTransfer || op == opInit:
 		s.link.reply(replyTo(requestID(p), unix.EINVAL, nil), nil)

@@ -101,6 +101,8 @@ type conn struct {
 	master     string // master is the database whose port the client came to (sentinel.go).
 	redirected bool   // redirected closes the connection between two commands (switchmaster.go).
 
+	origin string // This names the server that forwards the client, if one does.
+
 	stopLoginWatch func() bool // It is nil unless a login can end the connection.
 
 	announcesWaits bool // see remotewait.go
