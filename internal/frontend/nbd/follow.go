@@ -3,6 +3,7 @@ package nbd
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -61,6 +62,8 @@ type FailoverDevice struct {
 	Lost   atomic.Bool   // Lost is set once failover has been given up.
 	users  int           // followers.mu guards users.
 	replayer
+
+	registered atomic.Bool // The catalog has, or had, this gateway's record (order.go).
 }
 
 // Target is the target of a FailoverDevice: its volume at one primary.
@@ -88,6 +91,7 @@ type followers struct {
 	s    *Frontend
 	life context.Context // This context bounds calls to other servers.
 	end  context.CancelFunc
+	byID sync.Map // byID finds a *FailoverDevice by its id, until its last request has ended.
 	mu   struct {
 		sync.Mutex
 		by   map[string]*FailoverDevice
@@ -112,11 +116,16 @@ func (fs *followers) open(ctx context.Context, rec catalog.Medium, export string
 			f = &FailoverDevice{set: fs, Rec: rec, export: export, seeks: make(chan struct{}, 1)}
 			f.writethrough = settings.Of(rec).Cache == settings.Writethrough
 			f.life, f.end = context.WithCancel(fs.life)
+			rand.Read(f.id[:])
+			fs.byID.Store(f.id, f)
 			fs.mu.by[key] = f
 		}
 		f.users++
 		fs.mu.Unlock()
 		err := f.join(ctx, rec.Size)
+		if err == nil {
+			err = f.awaitOtherGateways(ctx)
+		}
 		if err == nil {
 			return f.dev, nil
 		}
@@ -175,6 +184,7 @@ func (fs *followers) release(f *FailoverDevice) {
 	if at := f.At.Load(); at != nil {
 		at.leave()
 	}
+	f.unregister()
 }
 
 // find returns the FailoverDevice behind a device, or nil.
@@ -397,7 +407,7 @@ func (f *FailoverDevice) awaitNextPrimary(ctx context.Context, last *Target, cau
 	if last == nil {
 		return nil
 	}
-	if strings.Contains(f.export, "@@") {
+	if f.isImport() {
 		return fmt.Errorf("import to volume %q was interrupted: %w", f.Rec.Name, atoll.ErrUnreachable)
 	}
 	s, durable, lost := f.set.s, f.durable(last), connectionLost(cause)
@@ -470,7 +480,7 @@ func (f *FailoverDevice) connect(ctx context.Context, fromRemote bool) (*Target,
 		return at, nil
 	}
 	var options nbd.DialOptions
-	if !strings.Contains(f.export, "@@") {
+	if !f.isImport() {
 		options.Attachment = f.nextAttachment(!fromRemote)
 	}
 	remote, err := f.set.dialWith(ctx, primary, primary.Rec.Name+strings.TrimPrefix(f.export, f.Rec.Name), options)

@@ -39,7 +39,7 @@ type Config struct {
 type Frontend struct {
 	cfg       Config
 	followers *followers
-	watchers  sync.WaitGroup // The watchers are the goroutines of hangupAfter.
+	watchers  sync.WaitGroup // The watchers are the goroutines of hangupAfter and removeOrphanRecords.
 
 	// Start sets the following fields.
 	env     *frontend.Env

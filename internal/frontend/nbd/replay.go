@@ -2,7 +2,6 @@ package nbd
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"math"
 	"sync"
@@ -87,9 +86,7 @@ func (f *FailoverDevice) stopReplayer() {
 }
 
 func (f *FailoverDevice) nextAttachment(claim bool) *nbd.Attachment {
-	if f.generation++; f.generation == 1 {
-		rand.Read(f.id[:])
-	}
+	f.generation++
 	return &nbd.Attachment{Volume: f.Rec.ID, ID: f.id, Generation: f.generation, Gateway: true, Claim: claim}
 }
 
@@ -140,7 +137,10 @@ func (f *FailoverDevice) resume(ctx context.Context, last *Target) (*Target, err
 		f.tenure++
 	}
 	at.tenure = f.tenure
-	if err := f.catchUp(ctx, at, last); err != nil {
+	if err = f.register(ctx); err == nil {
+		err = f.catchUp(ctx, at, last)
+	}
+	if err != nil {
 		at.leave()
 		return nil, err
 	}

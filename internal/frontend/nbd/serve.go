@@ -34,6 +34,8 @@ func (s *Frontend) Start(ctx context.Context, env *frontend.Env) error {
 	}
 	o.Listeners = append(o.Listeners, env.Listen.Peer(ALPN))
 	s.nbd = nbd.Serve(o)
+	env.Listen.HandlePeers(settleALPN, s.followers.serveSettle)
+	s.watchers.Go(s.followers.removeOrphanRecords)
 	s.cfg.Volumes.SetNBD(s.nbd)
 	s.started.Store(true)
 	return nil

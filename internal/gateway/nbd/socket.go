@@ -32,6 +32,9 @@ type socket struct {
 		closed     bool
 	}
 
+	received uint64        // Read has returned this many bytes.
+	consumed atomic.Uint64 // consumed is the value of received when the last Read began.
+
 	// Of whoever holds writing.
 	vec   net.Buffers
 	list  []unix.Iovec
@@ -167,6 +170,13 @@ func (s *socket) free() {
 
 // Read is for one goroutine at a time.
 func (s *socket) Read(p []byte) (int, error) {
+	s.consumed.Store(s.received)
+	n, err := s.read(p)
+	s.received += uint64(n)
+	return n, err
+}
+
+func (s *socket) read(p []byte) (int, error) {
 	w := s.way.Load()
 	if w.nc != nil {
 		return w.nc.Read(p)

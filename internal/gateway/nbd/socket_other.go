@@ -33,3 +33,5 @@ func (s *socket) send(v net.Buffers) error {
 	_, err := v.WriteTo(s.Conn)
 	return err
 }
+
+func (*socket) progress() (tcpProgress, bool) { return tcpProgress{}, false }

@@ -1,0 +1,27 @@
+package nbd
+
+import (
+	"testing"
+	"time"
+)
+
+func TestLivenessNeedsTwoNewAcknowledgements(t *testing.T) {
+	var l liveness
+	for i, s := range []struct {
+		at           time.Duration
+		acked, total uint64
+		proven       bool
+	}{
+		{0, 10, 20, false},
+		{5 * proxyLag, 20, 30, false}, // These bytes were written before the first sample.
+		{6 * proxyLag, 30, 30, false},
+		{6*proxyLag + 1, 40, 40, false}, // A proxy may not have noticed yet.
+		{7 * proxyLag, 50, 60, false},
+		{8 * proxyLag, 60, 70, false},
+		{9 * proxyLag, 70, 70, true},
+	} {
+		if got := l.observe(tcpProgress{acked: s.acked, total: s.total}, time.Unix(1, 0).Add(s.at)); got != s.proven {
+			t.Errorf("sample %d: proven is %t", i, got)
+		}
+	}
+}
