@@ -181,3 +181,11 @@ var errNoServer = errors.New("this certificate is not that of a server of the cl
 
 // errNoCredential tells what is missing.
 var errNoCredential = errors.New("this address needs the token from the server's credential file in the header Authorization: Bearer TOKEN, or a user's name and password")
+
+// ActForCaller sets the header by which a server's request to another gets only the permissions of ctx's caller.
+func ActForCaller(ctx context.Context, h http.Header) {
+	h.Del(headerUser)
+	if who := CallerOf(ctx); !who.Root {
+		h.Set(headerUser, url.PathEscape(who.Name))
+	}
+}

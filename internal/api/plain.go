@@ -209,10 +209,7 @@ func (c *Client) ProxyOr(w http.ResponseWriter, r *http.Request, fail func(error
 			pr.Out.Trailer = pr.In.Trailer // not a copy: it is filled in when the body has come
 			pr.Out.Header.Del("Authorization")
 			pr.Out.Header.Set(headerForwarded, "1")
-			pr.Out.Header.Del(headerUser)
-			if who := CallerOf(r.Context()); !who.Root {
-				pr.Out.Header.Set(headerUser, url.PathEscape(who.Name))
-			}
+			ActForCaller(r.Context(), pr.Out.Header)
 		},
 		Transport: c.http.Transport,
 		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) {

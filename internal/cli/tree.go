@@ -198,14 +198,15 @@ func (a *App) treeMove() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "mv PATH[@VERSION] NEW",
 		Aliases: []string{"rename"},
-		Short:   "Rename a medium or a version",
-		Example: "  atoll mv disk1 archive/disk1\n  atoll mv disk1@3 before-upgrade",
+		Short:   "Rename a medium or a version, or move a file",
+		Example: "  atoll mv disk1 archive/disk1\n  atoll mv disk1@3 before-upgrade\n  atoll mv photos:/2019 archive:/photos/",
 		Args:    exactArgs(2, "a path and the new path"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.rename(cmd, cleanPath(args[0]), cleanPath(args[1]), replace)
 		},
 	}
-	cmd.Flags().BoolVar(&replace, "replace", false, "if the new name exists, move that medium to the trash")
+	cmd.Flags().BoolVar(&replace, "replace", false, "if the new name exists, move that medium to the trash, or overwrite that file")
+	forPaths(cmd, a.moveFile)
 	return cmd
 }
 

@@ -316,6 +316,16 @@ func (t *Tree) Move(ctx context.Context, from, to string, replace bool, a Attrs)
 	return t.call(ctx, "MOVE", from, "", h, nil)
 }
 
+// MoveTo is Move to a path of any file system. In another one it makes a copy, and then removes
+// the original.
+func (t *Tree) MoveTo(ctx context.Context, from string, to *Tree, p string, replace bool) error {
+	h := http.Header{"Destination": {Address(to.name, p)}}
+	if !replace {
+		h.Set("Overwrite", "F")
+	}
+	return t.call(ctx, "MOVE", from, "", h, nil)
+}
+
 // CopyTo copies a file or a whole directory to a path of a file system, inside the
 // server. What is there of the same names is replaced.
 func (t *Tree) CopyTo(ctx context.Context, from string, to *Tree, p string) error {

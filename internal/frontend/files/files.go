@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strconv"
@@ -156,6 +157,25 @@ func (d *fileGateway) VisitFiles(ctx context.Context, name string, write bool) (
 		return webfiles.Stay{}, err
 	}
 	return webfiles.Stay{FS: local.Engine.(*fs.FS), Leave: local.Leave, ID: local.Rec.ID}, nil
+}
+
+// VisitSource implements webfiles.Backend.
+func (d *fileGateway) VisitSource(ctx context.Context, name string, write bool) (webfiles.Stay, files.Do, error) {
+	q := request(ctx, name, auth.Read)
+	if q.Placement = route.PreferHere; write {
+		q.Action = auth.Write
+	}
+	local, primary, err := d.router.Open(ctx, q)
+	if err != nil {
+		return webfiles.Stay{}, nil, err
+	}
+	if primary == nil {
+		return webfiles.Stay{FS: local.Engine.(*fs.FS), Leave: local.Leave, ID: local.Rec.ID}, nil, nil
+	}
+	return webfiles.Stay{}, func(ctx context.Context, method, address string, h http.Header, body io.Reader, size int64) (*http.Response, error) {
+		api.ActForCaller(ctx, h)
+		return primary.Do(api.Forwarding(ctx), method, address, h, body, size)
+	}, nil
 }
 
 // FileSystems implements webfiles.Backend.

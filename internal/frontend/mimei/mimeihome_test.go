@@ -120,6 +120,15 @@ func TestMiMeiOfMediaElsewhere(t *testing.T) {
 	is(t, any([]string{"f.txt"}))(news())
 	is(t, any("1"))(anyOf(c.MMBackup(sid, tree, "")))
 	must(c.FSCopy(dir, "/copy", "/a", ""))
+	clienttest.Succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "b-tree", Kind: "fs"}))
+	_, release := clienttest.OpenEngine(t, first, catalog.KindFS, "b-tree")
+	defer release()
+	atOtherPrimary, err := c.MFOpenByPath(sid, "b-tree", "/", 0)
+	must(err)
+	must(c.FSCopy(atOtherPrimary, "/copy", "mm://"+tree+"/a", ""))
+	if totals, err := c.FSTotals(sid, "b-tree", "/"); err != nil || totals.Files != 1 || totals.Size != 8 {
+		t.Errorf("totals of a copy between primaries: %+v, %v", totals, err)
+	}
 	if _, err := c.FSStat(sid, tree, "/nothing"); !errors.Is(err, mimei.ErrNotExist) {
 		t.Errorf("what is not there: %v", err)
 	}

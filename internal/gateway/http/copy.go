@@ -18,10 +18,7 @@ func (q *request) copy() error {
 	if err != nil {
 		return err
 	}
-	from, err := q.there(q.path, false)
-	if err == nil {
-		err = q.about(q.path, q.expects(from))
-	}
+	from, err := q.findSource(false)
 	if err != nil {
 		return err
 	}
@@ -57,7 +54,7 @@ func (q *request) copy() error {
 	} else if !from.attr.IsDir() {
 		return to.about(path, fs.ErrIsDir)
 	}
-	t := transfer{from: q, to: &to, within: stay.FS == q.f, buf: q.streamBuffer(readAhead), made: map[uint64]uint64{}}
+	t := transfer{from: q, to: &to, within: stay.FS == q.f, source: q.source(), made: map[uint64]uint64{}}
 	err = t.one(&from.attr, p)
 	if err == nil {
 		err = to.c.Fsync(q.ctx, fs.Root)
@@ -89,7 +86,7 @@ type transfer struct {
 	from, to *request
 	within   bool // both are states of one file system that is open once
 	shallow  bool // a directory is copied without its contents
-	buf      []byte
+	source   source
 	made     map[uint64]uint64 // copies of files with several names
 }
 
@@ -119,7 +116,7 @@ func (t *transfer) one(original *fs.Attr, p place) error {
 		made, err = t.file(a, p.dir, name, m, set)
 	default:
 		if a.Mode&syscall.S_IFMT == syscall.S_IFLNK {
-			if m.Target, err = t.from.c.Readlink(a.Ino); err != nil {
+			if m.Target, err = t.source.target(a); err != nil {
 				return err
 			}
 		}
@@ -151,29 +148,12 @@ func (t *transfer) file(a *fs.Attr, dir uint64, name string, m fs.Make, set fs.S
 	}
 	defer t.to.c.Forget(in.Ino, 1)
 	if t.within { // whole pages are shared
-		if _, err := t.to.c.Copy(ctx, a.Ino, 0, in.Ino, 0, a.Size); err != nil {
-			return 0, err
-		}
+		_, err = t.to.c.Copy(ctx, a.Ino, 0, in.Ino, 0, a.Size)
+	} else {
+		err = t.source.data(a, func(off int64, p []byte) error { return t.to.c.Write(ctx, in.Ino, p, off, false) })
 	}
-	for off := int64(0); off < a.Size && !t.within; {
-		at, err := t.from.c.Seek(a.Ino, off, false)
-		if errors.Is(err, fs.ErrNoData) {
-			break
-		}
-		if err != nil {
-			return 0, err
-		}
-		n, err := t.from.c.Read(ctx, a.Ino, t.buf, at)
-		if err == nil && n > 0 {
-			err = t.to.c.Write(ctx, in.Ino, t.buf[:n], at, false)
-		}
-		if err != nil {
-			return 0, err
-		}
-		if n == 0 {
-			break
-		}
-		off = at + int64(n)
+	if err != nil {
+		return 0, err
 	}
 	set.Fields |= fs.SetSize
 	set.Size = a.Size
@@ -203,7 +183,7 @@ func (t *transfer) dir(a *fs.Attr, p place, m fs.Make, set fs.Set) error {
 	if t.shallow {
 		return t.attributes(a.Ino, p.attr.Ino, set)
 	}
-	err := t.from.children(a.Ino, func(ch child) error {
+	err := t.source.children(a.Ino, func(ch child) error {
 		in, err := t.to.c.Lookup(p.attr.Ino, ch.name)
 		if err != nil && err != fs.ErrNotExist {
 			return err
@@ -219,21 +199,9 @@ func (t *transfer) dir(a *fs.Attr, p place, m fs.Make, set fs.Set) error {
 // attributes gives a copy the extended attributes of its original, ACLs among them, and then the
 // others.
 func (t *transfer) attributes(from, to uint64, set fs.Set) error {
-	names, err := t.from.c.ListXattr(from)
+	err := t.source.xattrs(from, func(name string, value []byte) error { return t.to.c.SetXattr(to, name, value, 0) })
 	if err != nil {
 		return err
-	}
-	for _, name := range names {
-		if !t.from.admin() && !fs.IsUserXattr(name) {
-			continue
-		}
-		value, err := t.from.c.GetXattr(from, name)
-		if err == nil {
-			err = t.to.c.SetXattr(to, name, value, 0)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNoAttr) { // removed meanwhile
-			return err
-		}
 	}
 	_, err = t.to.c.SetAttr(t.from.ctx, to, set)
 	return err

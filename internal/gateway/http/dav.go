@@ -80,7 +80,7 @@ func (q *request) davRefusal() error {
 		return invalid("Depth (want 0 or infinity)", depth)
 	case (method == "COPY" || method == "MOVE") && overwrite != "" && overwrite != "T" && overwrite != "F":
 		return invalid("Overwrite (want T or F)", overwrite)
-	case method == "MOVE" && q.to.err == nil && q.to.name != q.name:
+	case method == "MOVE" && q.to.err == nil && q.to.name != q.name && !q.crosses():
 		return statusError{nethttp.StatusBadGateway, fmt.Errorf("move from %s to %s: want one file system; copy, then remove: %w", q.name, q.to.name, atoll.ErrInvalid)}
 	case method == "MKCOL" && q.r.ContentLength != 0:
 		return statusError{nethttp.StatusUnsupportedMediaType, fmt.Errorf("MKCOL takes no body: %w", atoll.ErrInvalid)}
@@ -178,6 +178,8 @@ func (q *request) checkReplace(from, to place, same bool) error {
 	switch {
 	case overlap:
 		return statusError{nethttp.StatusForbidden, fmt.Errorf("the destination is a root, or is, contains or lies in the source: %w", atoll.ErrInvalid)}
+	case to.got && !q.dav && (from.attr.IsDir() || to.attr.IsDir()): // Only WebDAV replaces whole trees.
+		return fs.ErrExist
 	case to.got && strings.EqualFold(q.r.Header.Get("Overwrite"), "F"):
 		return statusError{nethttp.StatusPreconditionFailed, fs.ErrExist}
 	}
@@ -282,18 +284,19 @@ func (q *request) davMove() error {
 	return q.placed(to, err)
 }
 
-// davCopy makes the copy under a hidden name, so that a copy that fails replaces nothing.
 func (q *request) davCopy() error {
 	if q.to.err != nil {
 		return q.to.err
 	}
-	from, err := q.there(q.path, true)
-	if err == nil {
-		err = q.about(q.path, q.expects(from))
-	}
+	from, err := q.findSource(true)
 	if err != nil {
 		return err
 	}
+	return q.copyReplacing(from)
+}
+
+// copyReplacing makes the copy under a hidden name, so that a copy that fails replaces nothing.
+func (q *request) copyReplacing(from place) error {
 	handle, err := q.b.VisitFiles(q.ctx, q.to.name, true)
 	if err != nil {
 		return err
@@ -317,7 +320,7 @@ func (q *request) davCopy() error {
 	if err := check(); err != nil {
 		return there.about(there.path, err)
 	}
-	t := transfer{from: q, to: &there, within: same, shallow: q.r.Header.Get("Depth") == "0", buf: q.streamBuffer(readAhead), made: map[uint64]uint64{}}
+	t := transfer{from: q, to: &there, within: same, shallow: q.dav && q.r.Header.Get("Depth") == "0", source: q.source(), made: map[uint64]uint64{}}
 	draft := place{dir: to.dir, name: hidden()}
 	if err = t.one(&from.attr, draft); err == nil {
 		err = there.alone(func() error {

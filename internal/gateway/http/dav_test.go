@@ -260,7 +260,7 @@ func davReplace(c davClient, direct *fs.Client) {
 		c.to(400, method, "now/replace/a", "now/replace/c", "Depth", "1")
 		c.do(400, method, "now/replace/a", "")
 	}
-	c.to(502, "MOVE", "now/replace/a", "other:/a")
+	c.to(404, "MOVE", "now/replace/a", "other:/a")
 	c.do(400, "DELETE", "now/replace/a", "", "Depth", "0")
 	for _, file := range []string{"now/replace/a/b/f", "now:/replace/a/b/f"} {
 		c.do(400, "PUT", file, "x", "Content-Range", "bytes 1-1/2")

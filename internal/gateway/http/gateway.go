@@ -41,6 +41,9 @@ type Version struct {
 type Backend interface {
 	// VisitFiles opens NAME or NAME@VERSION; write tells that something shall change.
 	VisitFiles(ctx context.Context, name string, write bool) (Stay, error)
+	// VisitSource is VisitFiles for the source of a copy. If that has a remote primary, it opens nothing
+	// and returns a way to send requests there with the caller's permissions.
+	VisitSource(ctx context.Context, name string, write bool) (Stay, files.Do, error)
 	// FileSystems lists those that the caller may use.
 	FileSystems(ctx context.Context) ([]Medium, error)
 	// IsFileSystem reports whether a name is that of a file system, or of a medium that the
@@ -87,6 +90,12 @@ type request struct {
 
 	to  address // of MOVE and COPY
 	dav bool    // its method has WebDAV's meaning
+
+	// A copy from a remote primary has these two fields instead of f and c.
+	primary files.Do
+	remote  *treeReader
+
+	moving moveTicket // Only a move to another file system sets this.
 
 	claim *budget.Claim // for its buffers
 }
@@ -137,6 +146,9 @@ func (g *Gateway) serve(w nethttp.ResponseWriter, r *nethttp.Request) error {
 	if err := q.davRefusal(); err != nil {
 		return err
 	}
+	if q.crosses() {
+		return q.davStatus(q.serveAcross())
+	}
 	stay, err := g.b.VisitFiles(q.ctx, q.name, write)
 	if dav && !at.plain && (errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid)) {
 		return g.aboveFileSystems(w, r, err)
@@ -147,7 +159,7 @@ func (g *Gateway) serve(w nethttp.ResponseWriter, r *nethttp.Request) error {
 	q.f, q.id = stay.FS, stay.ID
 	q.c = stay.FS.Attach(fs.ClientOptions{Hold: true})
 	defer q.c.Close()
-	if write && r.Method != "UNLOCK" && r.Method != "LOCK" { // before a body is sent in vain
+	if write && r.Method != "UNLOCK" && r.Method != "LOCK" && !q.endsMove() { // before a body is sent in vain
 		if err := q.checkLocks(q.id, q); err != nil {
 			return q.about(q.path, err)
 		}
@@ -163,6 +175,9 @@ func (q *request) method() (do func() error, write bool) {
 	query := q.r.URL.Query()
 	switch q.r.Method {
 	case nethttp.MethodGet, nethttp.MethodHead:
+		if q.r.Header.Get(headerTree) == treeVersion {
+			return q.sendTree, false
+		}
 		for key, do := range map[string]func() error{"stat": q.stat, "list": q.list, "sums": q.sums, "usage": q.usage, "diff": q.diff, "quota": q.quota, "trash": q.trash} {
 			if query.Has(key) {
 				return do, false
@@ -180,6 +195,9 @@ func (q *request) method() (do func() error, write bool) {
 		}
 		return q.patch, true
 	case nethttp.MethodDelete:
+		if q.endsMove() {
+			return q.deleteMoved, true
+		}
 		return q.delete, true
 	case "MKCOL":
 		return q.makeDir, true

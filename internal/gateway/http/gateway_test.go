@@ -53,6 +53,11 @@ func (s *shelf) VisitFiles(_ context.Context, name string, write bool) (Stay, er
 	return Stay{}, fmt.Errorf("file system %q: %w", name, atoll.ErrNotExist)
 }
 
+func (s *shelf) VisitSource(ctx context.Context, name string, write bool) (Stay, files.Do, error) {
+	stay, err := s.VisitFiles(ctx, name, write)
+	return stay, nil, err
+}
+
 func (s *shelf) FileSystems(context.Context) ([]Medium, error) {
 	return []Medium{{"now", time.Now()}}, nil
 }

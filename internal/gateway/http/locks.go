@@ -93,12 +93,12 @@ func (q *request) checkLocks(id atoll.MediumID, target *request) error {
 		return err
 	}
 	var guards, more []guarded
-	switch q.r.Method {
-	case "MOVE":
+	switch {
+	case q.r.Method == "MOVE" && !q.crosses():
 		if guards, err = target.guardsOf(locks, q.path, true); err == nil && q.to.err == nil {
 			more, err = target.guardsOf(locks, q.to.path, true)
 		}
-	case "COPY":
+	case q.r.Method == "COPY", q.r.Method == "MOVE":
 		guards, err = target.guardsOf(locks, q.to.path, true)
 	default:
 		guards, err = target.guardsOf(locks, q.path, q.r.Method == nethttp.MethodDelete)
@@ -140,15 +140,13 @@ func (q *request) checkIf(lists []conditionList, target *request, locks lockSet,
 		}
 		tag := ""
 		if known {
-			if p, err := in.find(path, true); err == nil && p.got {
-				tag = etag(&p.attr)
-			}
+			tag = in.etagAt(path)
 			if in.f == target.f {
 				relevant = locks.covering(path)
 			}
 		}
 		if !slices.ContainsFunc(list.conditions, func(c condition) bool {
-			has := c.etag != "" && c.etag == tag || list.resource == "" && onChanges[c.token] ||
+			has := c.etag != "" && c.etag == tag || list.resource == "" && onChanges[c.token] || in == q && slices.Contains(q.moving.tokens, c.token) ||
 				slices.ContainsFunc(relevant, func(l *lock) bool { return l.token == c.token })
 			return has == c.not
 		}) {
