@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"hash/crc32"
 	"math"
 
@@ -339,20 +340,7 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 	c.leaveFor(func() func() {
 		ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
 		defer cancel()
-		var done bool
-		o, err := s.open(user, name, true)
-		if err == nil && source.Err() != nil { // after a swap, the name may mean the source
-			err = atoll.ErrClosed
-		}
-		if err == nil && !o.Writer {
-			err = atoll.ErrDenied
-		}
-		if err == nil {
-			err = o.DB.Admit(ctx, int64(len(p)))
-		}
-		if err == nil {
-			err = o.DB.Update(ctx, func(tx *db.Tx) error { done = store(tx, o.DB.Split()); return nil })
-		}
+		done, err := s.storeCopy(ctx, &keyCopy{user: user, destination: name, source: source, store: store, key: to, payload: p, expire: expire, replace: replace})
 		if err == nil && done && away { // it is there twice for a moment, but never lost
 			err = source.Update(ctx, func(tx *db.Tx) error {
 				if tx.Unchanged(from, state) { // else what others have written stays
@@ -364,13 +352,15 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 				err = errHalfMoved(err)
 			}
 		}
-		s.hand(user, name, o)
 		return func() {
-			if err != nil {
+			switch {
+			case errors.As(err, new(refusedCopy)):
+				c.fail(err.Error())
+			case err != nil:
 				c.err(err)
-				return
+			default:
+				c.bool(done)
 			}
-			c.bool(done)
 		}
 	})
 }
