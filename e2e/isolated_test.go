@@ -19,6 +19,12 @@ const isolatedVariable = "ATOLL_E2E_ISOLATED"
 // mount or process can outlast it. It returns true there, and false to the first process.
 func isolated(t *testing.T) bool {
 	t.Helper()
+	return isolatedWith(t, 0)
+}
+
+// isolatedWith is isolated with more namespaces.
+func isolatedWith(t *testing.T, cloneFlags uintptr) bool {
+	t.Helper()
 	if os.Getenv(isolatedVariable) != "" {
 		must(t, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
 		must(t, unix.Mount("proc", "/proc", "proc", 0, ""))
@@ -36,7 +42,7 @@ func isolated(t *testing.T) bool {
 	}
 	cmd := exec.Command("/proc/self/exe", "-test.v", "-test.timeout=15m", "-test.run="+pattern)
 	cmd.Env = append(os.Environ(), isolatedVariable+"="+atollPath)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWPID}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWPID | cloneFlags}
 	var output syncBuffer
 	cmd.Stdout, cmd.Stderr = &output, &output
 	if err := cmd.Start(); err != nil {

@@ -42,5 +42,8 @@ func healthz(b Backend) http.HandlerFunc {
 				fmt.Fprintf(w, "%s: %s\n  fix: %s\n", p.Code, p.Text, p.Fix)
 			}
 		}
+		if err != nil && grade != "healthy" {
+			fmt.Fprintf(w, "not-serving: %v\n  fix: use another server\n", err)
+		}
 	}
 }

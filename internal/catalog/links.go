@@ -154,6 +154,12 @@ func (l Links) Outranked(server atoll.UUID) bool { return l.Better(server, 0, ni
 // ReachesFewNodes reports whether broken links keep a server from half of the nodes or more.
 func (l Links) ReachesFewNodes(server atoll.UUID) bool { return l.ranks[server].fewNodes > 0 }
 
+// CutOff reports whether a server reaches few nodes or few servers, while some gateway is better connected.
+func (l Links) CutOff(server atoll.UUID) bool {
+	rank := l.ranks[server]
+	return rank.fewNodes+rank.isolated > 0 && l.Outranked(server)
+}
+
 // mayRecover reports whether a server may recover a head's unsealed segments. One that reaches few
 // nodes would seal them on its own replicas alone, where no other server can read them.
 func (l Links) mayRecover(server atoll.UUID, h *Head) bool {

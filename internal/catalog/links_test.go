@@ -93,3 +93,11 @@ func TestSuccessorMustBeAliveAndReachReplicas(t *testing.T) {
 		t.Error("a server gives way to others that may be dead")
 	}
 }
+
+func TestCutOff(t *testing.T) {
+	for cuts, want := range map[string]bool{"": false, "ab ba": false, "ba ca": true, "ab ac": true, "ab ac ba bc ca cb": false} {
+		if got := linkedState("abc", strings.Fields(cuts)).Links().CutOff(atoll.UUID{'a'}); got != want {
+			t.Errorf("with the cuts %q, CutOff is %t", cuts, got)
+		}
+	}
+}

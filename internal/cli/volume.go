@@ -458,8 +458,9 @@ func first(s []string) string {
 
 // address is a volume's best address at the end of a line, for shells.
 func address(v *atollv1.Volume) string {
-	if len(v.Urls) == 0 {
+	urls := printedURLs(v)
+	if len(urls) == 0 {
 		return ""
 	}
-	return "   " + shellQuote(v.Urls[0])
+	return "   " + shellQuote(urls[0])
 }

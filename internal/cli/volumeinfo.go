@@ -197,7 +197,7 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	if v.Expires != nil {
 		a.line("expires", "%s", moment(v.Expires.AsTime()))
 	}
-	for _, u := range v.Urls {
+	for _, u := range printedURLs(v) {
 		a.line("url", "%s", u)
 	}
 	a.printMeta(v)
@@ -288,7 +288,16 @@ func asVolume(v *atollv1.Volume, version *atollv1.Version) (*atollv1.Volume, err
 		}
 		out.Urls = append(out.Urls, p)
 	}
+	out.SharedUrl, _ = exportURL(v.SharedUrl, out.Name) // The result is empty unless that is an NBD URL.
 	return out, nil
+}
+
+// printedURLs returns a medium's URLs, beginning with the one that survives the death of a server.
+func printedURLs(v *atollv1.Volume) []string {
+	if v.SharedUrl == "" {
+		return v.Urls
+	}
+	return append([]string{v.SharedUrl}, v.Urls...)
 }
 
 func (a *App) volumeURL() *cobra.Command {
@@ -296,6 +305,7 @@ func (a *App) volumeURL() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "url NAME[@VERSION]",
 		Short:   "Print the NBD URL of a volume or version",
+		Long:    "Print the NBD URL of a volume or version. If the server has a --shared-name,\nthe URL names that and survives the death of a server. Otherwise it names the\nprimary.",
 		Example: "  nbdinfo \"$(atoll volume url disk1)\"\n  qemu-img info \"$(atoll volume url disk1)\"",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -306,7 +316,7 @@ func (a *App) volumeURL() *cobra.Command {
 			if a.Output != "table" {
 				return a.JSON(v)
 			}
-			if len(v.Urls) == 0 {
+			if v.Urls = printedURLs(v); len(v.Urls) == 0 {
 				return fmt.Errorf("url of %s: %w", v.Name, noAddress())
 			}
 			if !all {

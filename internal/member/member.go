@@ -416,6 +416,9 @@ func (c *Config) names() []string {
 		add(name)
 	}
 	add(c.Advertise)
+	for _, name := range c.SharedNames {
+		add(name)
+	}
 	for _, addr := range []string{c.Listen, c.NBD} {
 		if host, _, err := net.SplitHostPort(addr); err == nil {
 			add(host)

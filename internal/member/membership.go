@@ -24,6 +24,7 @@ type Config struct {
 	Roles                  []string
 	Listen, Advertise, NBD string
 	Join, Token            string
+	SharedNames            []string
 
 	// Discover, if not nil, decides whether a new data directory creates a cluster or joins one.
 	Discover func(ctx context.Context, create func() error, join JoinFunc) error

@@ -66,6 +66,9 @@ type Config struct {
 	Peers          []string
 	PeerSecretFile string
 
+	// SharedNames are the host names and addresses of a load balancer in front of the servers.
+	SharedNames []string
+
 	// MaxConnections limits the clients of NBD, of Redis, and of the API with the gateways on its port.
 	MaxConnections int
 
@@ -171,6 +174,8 @@ func settings() []setting {
 	add("listen", "127.0.0.1:7400", "address of the control API (TLS only beyond loopback); the next two ports carry traffic between servers", s, g)
 	s, g = str(func(c *Config) *string { return &c.Advertise })
 	add("advertise", "", "host name or address at which other servers reach this one (default: that of --listen)", s, g)
+	s, g = strs(func(c *Config) *[]string { return &c.SharedNames })
+	add("shared-name", "", "host name or address of a load balancer in front of the servers; repeatable: the certificate carries all, and printed URLs the first", s, g).list = true
 	s, g = str(func(c *Config) *string { return &c.NBD })
 	add("nbd", "127.0.0.1:10809", "TCP address for NBD, or none", s, g)
 	s, g = str(func(c *Config) *string { return &c.NBDSocket })
@@ -426,6 +431,9 @@ func (c *Config) check() error {
 	if c.LogFormat != "text" && c.LogFormat != "json" {
 		return c.refuse("log-format", "want text or json")
 	}
+	if err := c.checkSharedNames(); err != nil {
+		return err
+	}
 	return c.checkPeers()
 }
 
@@ -510,7 +518,7 @@ func (c *Config) memberConfig() *member.Config {
 	return &member.Config{
 		Data: c.Data, Host: c.Host, Roles: c.Roles, Listen: c.Listen, Advertise: c.Advertise, NBD: c.NBD, Join: c.Join, Token: c.Token,
 		Etcd: c.Etcd, EtcdCA: c.EtcdCA, EtcdCert: c.EtcdCert, EtcdKey: c.EtcdKey, EtcdUser: c.EtcdUser, EtcdPassword: c.EtcdPassword,
-		EtcdPasswordFile: c.EtcdPasswordFile, EtcdQuota: c.EtcdQuota, EtcdMaintain: c.EtcdMaintain,
+		EtcdPasswordFile: c.EtcdPasswordFile, EtcdQuota: c.EtcdQuota, EtcdMaintain: c.EtcdMaintain, SharedNames: c.SharedNames,
 	}
 }
 

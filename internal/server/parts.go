@@ -33,6 +33,8 @@ type control struct {
 	*auth.Service
 	api.FileMounts
 	api.Mirrors
+
+	unready func() string
 }
 
 var _ api.Backend = (*control)(nil)
@@ -119,12 +121,12 @@ func (s *Server) newControl() {
 	b := service.New(service.Options{
 		Catalog: s.cat, Media: s.volumes, Exports: s.exports, Quotas: s.quotas, Stats: s.stats,
 		Router: s.router, Disks: s.disks, Health: s.monitor, Auth: s.logins,
-		URLs: s.nbd.URLs, Redis: s.redis, Mounts: s.files, Settings: s.cfg.settingMessages, Session: s.session, Note: s.events.Note,
+		URLs: s.nbd.URLs, SharedURL: s.sharedURL, Redis: s.redis, Mounts: s.files, Settings: s.cfg.settingMessages, Session: s.session, Note: s.events.Note,
 		Keys: s.keys, KeySource: s.cfg.Key, Stopping: s.stopping, Group: &s.wg, Background: s.users, Log: s.log,
 		Node: s.cfg.has("node"), Gateway: s.cfg.has("gateway"), Replicas: s.cfg.Replicas, RepairFrom: s.cfg.RepairFrom, TrashKeep: s.cfg.TrashKeep,
 		Version: s.opts.Version, Demo: s.opts.Demo,
 	})
-	s.control = &control{Backend: b, Membership: s.membership, Monitor: s.monitor, Service: s.logins, FileMounts: s.files}
+	s.control = &control{Backend: b, Membership: s.membership, Monitor: s.monitor, Service: s.logins, FileMounts: s.files, unready: s.unready}
 }
 
 func (s *Server) startHistory(context.Context, context.Context) error {

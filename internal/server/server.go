@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -122,6 +123,7 @@ type Server struct {
 
 	cancel   context.CancelFunc // ends the background work
 	stopping chan struct{}      // closed when Stop begins
+	ready    atomic.Bool        // Start has succeeded.
 	wg       sync.WaitGroup
 	failed   chan error
 	closes   []func() error // in order of start; run backwards
@@ -193,6 +195,7 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 		s.env.Listen.HandlePeers(route.ProbeALPN, route.AnswerProbes)
 		s.onStop(s.router.WatchLinks(bg))
 	}
+	s.ready.Store(true)
 	s.took.All = time.Since(s.started)
 	s.log.Info("server ready", "took", s.took.All, "cluster", s.cluster.ID, "api", s.apiAddr, "nbd", s.NBDAddr(), "redis", s.RedisAddr())
 	return s, nil
@@ -252,11 +255,13 @@ func (s *Server) Stop() error {
 		return nil
 	}
 	close(s.stopping)
+	began := time.Now()
 	for _, d := range s.drainers {
 		d.Drain()
 	}
 	if s.router != nil && !s.opts.offline && !s.opts.Demo {
 		s.router.LeaveAll()
+		s.awaitBalancer(began)
 	}
 	var errs []error
 	for i := len(s.closes) - 1; i >= 0; i-- {

@@ -51,6 +51,8 @@ type Options struct {
 	KeySource crypt.Source
 	// URLs lists the NBD addresses of an export; with keys, they open it for anyone.
 	URLs func(r catalog.Medium, export string, keys bool) []string
+	// SharedURL returns a medium's URL at the load balancer, or "".
+	SharedURL func(*atollv1.Volume) string
 	// Redis and Mounts are the gateways that are asked for their clients.
 	Redis  RedisGateway
 	Mounts ClientLister

@@ -358,6 +358,9 @@ func (b *Backend) Conceal(ctx context.Context, who api.Caller, response any) err
 		if err := b.logins.BindKeys(ctx, who, v); err != nil {
 			return err
 		}
+		if who.Member == "" { // An older server would pass the URL on without binding its key.
+			v.SharedUrl = b.opts.SharedURL(v)
+		}
 	}
 	if who.Root {
 		return nil

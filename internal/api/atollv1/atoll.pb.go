@@ -4428,6 +4428,9 @@ type Volume struct {
 	Owner     string                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
 	ServedBy  string                 `protobuf:"bytes,8,opt,name=served_by,json=servedBy,proto3" json:"served_by,omitempty"` // process id, empty when not open
 	Urls      []string               `protobuf:"bytes,9,rep,name=urls,proto3" json:"urls,omitempty"`                         // how to reach it over NBD
+	// The NBD URL of a volume, or the WebDAV URL of a file system, at the answering
+	// server's shared name. It is empty without that setting, and in lists.
+	SharedUrl string `protobuf:"bytes,130,opt,name=shared_url,json=sharedUrl,proto3" json:"shared_url,omitempty"`
 	// Below: from the primary if it is open. An idle medium has mapped_bytes, versions,
 	// last and release as it was closed, unless its primary crashed or left no
 	// summary: see CountMedia. Optional fields that are not known are absent.
@@ -4557,6 +4560,13 @@ func (x *Volume) GetUrls() []string {
 		return x.Urls
 	}
 	return nil
+}
+
+func (x *Volume) GetSharedUrl() string {
+	if x != nil {
+		return x.SharedUrl
+	}
+	return ""
 }
 
 func (x *Volume) GetOpen() bool {
@@ -17000,7 +17010,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xaf\f\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xcf\f\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -17011,7 +17021,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\acreated\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12\x14\n" +
 	"\x05owner\x18\a \x01(\tR\x05owner\x12\x1b\n" +
 	"\tserved_by\x18\b \x01(\tR\bservedBy\x12\x12\n" +
-	"\x04urls\x18\t \x03(\tR\x04urls\x12\x12\n" +
+	"\x04urls\x18\t \x03(\tR\x04urls\x12\x1e\n" +
+	"\n" +
+	"shared_url\x18\x82\x01 \x01(\tR\tsharedUrl\x12\x12\n" +
 	"\x04open\x18\n" +
 	" \x01(\bR\x04open\x12&\n" +
 	"\fmapped_bytes\x18\v \x01(\x03H\x00R\vmappedBytes\x88\x01\x01\x12 \n" +

@@ -36,6 +36,7 @@
  * @property {number} [shortSegments]
  * @property {boolean} [open]
  * @property {string[]} [urls]
+ * @property {string} [sharedUrl]
  * @property {Record<string, Limit | undefined>} [limits]
  * @property {CopyState[]} [remoteCopies]
  * @property {boolean} [incomplete]

@@ -19,9 +19,10 @@ function loginFlags() {
  * @param {Medium} medium
  * @returns {Snippet[]}
  */
-function volumeSnippets({ name, urls = [] }) {
-  const tcp = urls.filter(url => !url.includes('+unix:'))
-  const usable = isAdmin() ? [...tcp, ...urls.filter(url => !tcp.includes(url))] : tcp // the socket is for the server's user
+function volumeSnippets({ name, urls = [], sharedUrl }) {
+  const sockets = urls.filter(url => url.includes('+unix:'))
+  const tcp = sharedUrl ? [sharedUrl] : urls.filter(url => !sockets.includes(url))
+  const usable = isAdmin() ? [...tcp, ...sockets] : tcp // the socket is for the server's user
   return [
     ['Block device', shell('atoll', 'volume', 'attach', name, loginFlags())],
     ['NBD', ...usable],
@@ -33,12 +34,13 @@ function volumeSnippets({ name, urls = [] }) {
  * @param {Medium} medium
  * @returns {Snippet[]}
  */
-function fileSystemSnippets({ name }) {
+function fileSystemSnippets({ name, sharedUrl }) {
+  const { origin } = sharedUrl ? new URL(sharedUrl) : location
   return [
     ['Mount', shell('atoll', 'mount', name, '/mnt/' + name.split('/').at(-1), loginFlags())],
     ['Copy files', shell('atoll', 'cp', '-r', '.', name + ':/', loginFlags())],
-    ['HTTP', location.origin + fileURL(name, '')],
-    ['WebDAV', location.origin + fileURL(name, '').replace(/:\/$/, '/')],
+    ['HTTP', origin + fileURL(name, '')],
+    ['WebDAV', origin + fileURL(name, '').replace(/:\/$/, '/')],
   ]
 }
 

@@ -1,0 +1,58 @@
+package server
+
+import (
+	"cmp"
+	"net"
+	"net/url"
+	"regexp"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/listen"
+)
+
+// These limits keep the shared names within what a CA of any release signs.
+const (
+	maxSharedNames     = 16
+	maxSharedNameBytes = 64
+)
+
+func (c *Config) checkSharedNames() error {
+	if len(c.SharedNames) > maxSharedNames {
+		return c.refuse("shared-name", "want at most %d names", maxSharedNames)
+	}
+	hostName := regexp.MustCompile(`^\w[\w-]*(\.\w[\w-]*)*$`)
+	for _, name := range c.SharedNames {
+		if ip := net.ParseIP(name); ip.IsUnspecified() || ip == nil && !hostName.MatchString(name) || len(name) > maxSharedNameBytes {
+			return c.refuse("shared-name", "%q: want one IP address or a host name of at most %d characters, without a port", name, maxSharedNameBytes)
+		}
+	}
+	return nil
+}
+
+// sharedURL returns the URL of a volume or file system at the first shared name and this server's port, or "".
+func (s *Server) sharedURL(v *atollv1.Volume) string {
+	if len(s.cfg.SharedNames) == 0 {
+		return ""
+	}
+	shared := func(addr string) string {
+		_, port, _ := net.SplitHostPort(addr) // A listener's address always has a port.
+		return net.JoinHostPort(s.cfg.SharedNames[0], port)
+	}
+	if v.Kind == string(catalog.KindFS) {
+		u := url.URL{Scheme: "https", Host: shared(s.apiAddr), Path: files.Prefix + v.Name + "/"}
+		if listen.Loopback(s.cfg.Listen) {
+			u.Scheme = "http"
+		}
+		return u.String()
+	}
+	for _, uri := range v.Urls { // The primary's URL supplies the access key and the TLS mode.
+		if a, err := nbd.ParseURI(uri); err == nil && a.Network == "tcp" {
+			a.Addr = shared(cmp.Or(s.NBDAddr(), a.Addr))
+			return a.String()
+		}
+	}
+	return ""
+}
