@@ -8,22 +8,17 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api"
-	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/files"
 )
 
 // moveFile moves a file or a directory, within a file system or to another.
-func (a *App) moveFile(cmd *cobra.Command, args []fileSpec) error {
-	if len(args) != 2 {
-		return client.Usagef("want a path and the new path")
-	}
-	from, to := args[0], args[1]
+func (a *App) moveFile(cmd *cobra.Command, from, to fileSpec, replace bool) error {
 	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		src, dst := files.At(c.Do, from.name), files.At(c.Do, to.name)
 		if e, err := dst.Stat(ctx, to.path); to.into || err == nil && e.Type == files.TypeDir {
 			to.path = path.Join(to.path, path.Base(from.path))
 		}
-		if err := src.MoveTo(ctx, from.path, dst, to.path, flagIsSet(cmd, "replace")); err != nil {
+		if err := src.MoveTo(ctx, from.path, dst, to.path, replace); err != nil {
 			return err
 		}
 		if a.Output != "table" {

@@ -202,11 +202,14 @@ func (a *App) treeMove() *cobra.Command {
 		Example: "  atoll mv disk1 archive/disk1\n  atoll mv disk1@3 before-upgrade\n  atoll mv photos:/2019 archive:/photos/",
 		Args:    exactArgs(2, "a path and the new path"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			from, fromFile := parseFileSpec(args[0])
+			if to, toFile := parseFileSpec(args[1]); fromFile && toFile && from.path != "" { // A medium's name may end with a colon.
+				return a.moveFile(cmd, from, to, replace)
+			}
 			return a.rename(cmd, cleanPath(args[0]), cleanPath(args[1]), replace)
 		},
 	}
 	cmd.Flags().BoolVar(&replace, "replace", false, "if the new name exists, move that medium to the trash, or overwrite that file")
-	forPaths(cmd, a.moveFile)
 	return cmd
 }
 
