@@ -34,7 +34,8 @@ func (d device) WriteBatch(ctx context.Context, list []nbd.BlockWrite) (bool, er
 	done, err := d.TryWriteRuns(ctx, runs)
 	if done || err != nil {
 		took := time.Since(begun).Seconds()
-		for range list {
+		for _, r := range runs {
+			d.working.count(ctx, len(r.Data))
 			d.ops.Write.Observe(took)
 		}
 	}

@@ -25,6 +25,7 @@ type Config struct {
 	Listen, Advertise, NBD string
 	RedisHost              string // RedisHost is how Redis clients reach the server.
 	Join, Token            string
+	SharedNames            []string
 
 	// Discover, if not nil, decides whether a new data directory creates a cluster or joins one.
 	Discover func(ctx context.Context, create func() error, join JoinFunc) error

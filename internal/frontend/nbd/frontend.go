@@ -48,7 +48,7 @@ type Config struct {
 type Frontend struct {
 	cfg       Config
 	followers *followers
-	watchers  sync.WaitGroup // Each watcher closes one connection when another ends.
+	watchers  sync.WaitGroup // Each watcher closes one connection when another ends, or runs removeOrphanRecords.
 
 	// Start sets the following fields.
 	env     *frontend.Env

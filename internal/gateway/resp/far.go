@@ -337,7 +337,6 @@ func (c *conn) exchange(f *far) func() func() {
 			f.awaitInvalidations()
 		}
 		return func() { c.finishExchange(f, a) }
-				f.firstWatch = 0
 	}
 }
 
@@ -377,6 +376,7 @@ func (c *conn) finishExchange(f *far, a answer) {
 	default:
 		f.request, f.starts, f.skip, f.blocking, f.multi = f.request[:0], f.starts[:0], 0, false, nil
 		f.mixed, f.unsafe, f.scripts, f.ids, f.reads = false, 0, nil, f.ids[:0], false
+		f.firstWatch = 0
 		if cap(f.request) > keptRequestBytes {
 			f.request, f.starts, f.ids = nil, nil, nil
 		}
