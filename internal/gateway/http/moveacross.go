@@ -4,12 +4,12 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"io"
 	nethttp "net/http"
 	"slices"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
 // A MOVE to another file system makes a durable copy, and then removes the source unless that has
@@ -68,7 +68,12 @@ type heldStatus struct {
 func (h *heldStatus) WriteHeader(code int) { h.code = code }
 
 // prepareMove checks that the request may remove its source, and describes it.
-func (q *request) prepareMove(from place) (t moveTicket, err error) {
+func (q *request) prepareMove(from place) (moveTicket, error) {
+	return q.inspectSource(from, func(*fs.Attr) {})
+}
+
+// inspectSource is prepareMove, and calls visit for each entry that the digest covers.
+func (q *request) inspectSource(from place, visit func(*fs.Attr)) (t moveTicket, err error) {
 	switch {
 	case from.name == "":
 		err = fmt.Errorf("the root cannot be moved: %w", atoll.ErrDenied)
@@ -78,8 +83,15 @@ func (q *request) prepareMove(from place) (t moveTicket, err error) {
 		t.tokens, err = q.sourceTokens()
 	}
 	if err == nil {
-		sum := sha256.New()
-		err = q.describeTree(sum, child{attr: from.attr})
+		sum, entries := sha256.New(), 0
+		err = q.visitTree(child{attr: from.attr}, func(ch child) error {
+			if entries++; entries > maxMoveEntries {
+				return fmt.Errorf("a move to another file system takes at most %d entries: %w", maxMoveEntries, atoll.ErrTooLarge)
+			}
+			visit(&ch.attr)
+			_, err := fmt.Fprintf(sum, "%q %s\n", ch.name, etag(&ch.attr))
+			return err
+		})
 		t.sum = hex.EncodeToString(sum.Sum(nil))
 	}
 	return t, q.about(q.path, err)
@@ -103,12 +115,12 @@ func (q *request) sourceTokens() (tokens []string, err error) {
 	return slices.Compact(tokens), err
 }
 
-// describeTree writes a text that differs after any change to a tree.
-func (q *request) describeTree(w io.Writer, top child) error {
-	if _, err := fmt.Fprintf(w, "%q %s\n", top.name, etag(&top.attr)); err != nil || !top.attr.IsDir() {
+// visitTree calls fn for top and for everything below it.
+func (q *request) visitTree(top child, fn func(child) error) error {
+	if err := fn(top); err != nil || !top.attr.IsDir() {
 		return err
 	}
-	return q.children(top.attr.Ino, func(ch child) error { return q.describeTree(w, ch) })
+	return q.children(top.attr.Ino, func(ch child) error { return q.visitTree(ch, fn) })
 }
 
 func (q *request) removeSource() error {
@@ -143,14 +155,15 @@ func (q *request) removeUnchanged(sum string) error {
 				return err
 			}
 		}
-		now, err := q.prepareMove(p)
+		removal := newMoveRemoval(q)
+		now, err := q.inspectSource(p, removal.allow)
 		if err != nil {
 			return err
 		}
 		if now.sum != sum {
-			return q.about(q.path, fmt.Errorf("changed during the move: %w", atoll.ErrConflict))
+			return q.about(q.path, errSourceChanged)
 		}
-		if err = q.releaseLocks(q.discard(p)); err == nil {
+		if err = q.releaseLocks(removal.run(p)); err == nil {
 			err = q.c.Fsync(q.ctx, p.dir)
 		}
 		return q.about(q.path, err)
