@@ -94,6 +94,7 @@ func (f *FailoverDevice) awaitOtherGateways(ctx context.Context) error {
 	if f.isImport() {
 		return nil
 	}
+	heard := map[atoll.UUID]*time.Time{} // Each gateway last replied, or was first asked, at this time.
 	return retryTransient(ctx, func() error {
 		others, err := f.otherGateways(ctx)
 		if err != nil {
@@ -101,7 +102,11 @@ func (f *FailoverDevice) awaitOtherGateways(ctx context.Context) error {
 		}
 		var group errgroup.Group
 		for _, g := range others {
-			group.Go(func() error { return f.set.settleOrFence(ctx, g) })
+			if now := time.Now(); heard[g.ID] == nil {
+				heard[g.ID] = &now
+			}
+			last := heard[g.ID]
+			group.Go(func() error { return f.set.settleOrFence(ctx, g, last) })
 		}
 		return group.Wait()
 	})
@@ -119,14 +124,62 @@ func retryTransient(ctx context.Context, try func() error) error {
 	}
 }
 
-func (fs *followers) settleOrFence(ctx context.Context, g catalog.VolumeGateway) error {
-	state := fs.askToSettle(ctx, g)
+// stateOf asks a gateway to settle, directly or through the primary. It returns ErrBusy if the new
+// client must wait. heard is the time of the gateway's last reply.
+func (fs *followers) stateOf(ctx context.Context, g catalog.VolumeGateway, heard *time.Time) (state gatewayState, err error) {
+	if state = fs.askToSettle(ctx, g); state == gatewaySilent && fs.serverOf(g) != nil {
+		err = fs.atFencingPrimary(ctx, g, state, func(_ *route.Local, remote *route.Remote) error {
+			self := fs.s.env.Session().ID()
+			primary := self
+			if remote != nil {
+				primary, state = remote.Process.ID, settleRequest{g.ID, g.Volume}.send(ctx, remote)
+			}
+			server := fs.serverOf(g)
+			if state != gatewaySilent || server == nil || mayFence(fs.s.env.Catalog.State(), self, primary, server.Process.ID, time.Since(*heard)) {
+				return nil
+			}
+			return fmt.Errorf("it has a lease but does not answer: %w", atoll.ErrBusy)
+		})
+	}
+	if state == gatewayBusy {
+		*heard, err = time.Now(), fmt.Errorf("they still run: %w", atoll.ErrBusy)
+	}
+	return state, err
+}
+
+// mayFence reports whether self may fence a silent gateway that has a lease. It may at once if the
+// links put the blame on that gateway. Otherwise the primary gets time to move to a server that reaches it.
+func mayFence(st *catalog.State, self, primary, gateway atoll.UUID, silence time.Duration) bool {
+	links, own, p, g := st.Links(), st.Processes[self], st.Processes[primary], st.Processes[gateway]
+	if !p.Linked(&g) && links.Outranked(gateway) && !links.Outranked(primary) {
+		return true
+	}
+	return silence > reconnectTimeout && !links.CutOff(self) && own.Reaches(p.Wire)
+}
+
+// markFenced marks a gateway's record. If etcd is full it deletes the record, which the gateway takes
+// for a mark. Other new clients then no longer wait, so the gateway's connection ends first.
+func (fs *followers) markFenced(ctx context.Context, g catalog.VolumeGateway, local *route.Local, primary *route.Remote) error {
+	cat := fs.s.env.Catalog
+	if err := cat.FenceVolumeGateway(ctx, g); !errors.Is(err, atoll.ErrNoSpace) {
+		return err
+	}
+	if err := fs.endConnection(ctx, g, local, primary); err != nil {
+		return err
+	}
+	return cat.RemoveVolumeGateway(ctx, g)
+}
+
+func (fs *followers) settleOrFence(ctx context.Context, g catalog.VolumeGateway, heard *time.Time) error {
+	state, err := fs.stateOf(ctx, g, heard)
+	if err != nil {
+		return fmt.Errorf("wait for the earlier requests of gateway %s: %w", g.Wire, err)
+	}
 	if state == gatewaySettled {
 		return nil
 	}
-	cat := fs.s.env.Catalog
 	// The primary is looked up twice, because only a lookup after the mark is sure to find the gateway's last one.
-	err := fs.atFencingPrimary(ctx, g, state, func(*route.Local, *route.Remote) error { return cat.FenceVolumeGateway(ctx, g) })
+	err = fs.atFencingPrimary(ctx, g, state, func(l *route.Local, r *route.Remote) error { return fs.markFenced(ctx, g, l, r) })
 	if err == nil {
 		err = fs.atFencingPrimary(ctx, g, state, func(l *route.Local, r *route.Remote) error { return fs.endConnection(ctx, g, l, r) })
 	}
@@ -134,7 +187,7 @@ func (fs *followers) settleOrFence(ctx context.Context, g catalog.VolumeGateway)
 		return fmt.Errorf("fence the earlier writes of gateway %s: %w", g.Wire, err)
 	}
 	fs.s.env.Log.Info("gateway fenced", "medium", g.Volume, "server", g.Wire)
-	return cat.RemoveVolumeGateway(ctx, g)
+	return fs.s.env.Catalog.RemoveVolumeGateway(ctx, g)
 }
 
 // atFencingPrimary calls fn with the volume or its remote primary. It returns ErrBusy if the primary

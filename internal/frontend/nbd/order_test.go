@@ -38,7 +38,8 @@ func (r replayCluster) gatewayURL(name string) string {
 	return "nbd://" + r.gateway.NBDAddr() + "/" + name
 }
 
-// The old connection still looks open, and its writes wait for the rate limit.
+// The old connection still looks open, and its writes wait for the rate limit. There are only two,
+// because two acknowledged replies prove that a connection is in use.
 func (r replayCluster) testAbandoned(t *testing.T, name string) {
 	conn, err := net.Dial("tcp", r.gateway.NBDAddr())
 	clienttest.NoError(t, err)
@@ -48,16 +49,16 @@ func (r replayCluster) testAbandoned(t *testing.T, name string) {
 	})
 	clienttest.NoError(t, err)
 	h, _ := clienttest.Handle(r.primary, name)
-	clienttest.NoError(t, quota.Of(h).Throttle().Set(qos.Limits{qos.IOPSWrite: {Rate: 10}}))
+	clienttest.NoError(t, quota.Of(h).Throttle().Set(qos.Limits{qos.IOPSWrite: {Rate: 5}}))
 	const requestMagic, cmdWrite = 0x25609513, 1
 	var requests []byte
-	for i := range uint64(len("oooo")) {
+	for i := range uint64(len("oo")) {
 		requests = binary.BigEndian.AppendUint64(requests, requestMagic<<32|cmdWrite)
 		requests = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(requests, i), i) // The cookie equals the offset.
 		requests = append(binary.BigEndian.AppendUint32(requests, 1), 'o')
 	}
 	clienttest.Succeeds(t)(conn.Write(requests))
-	wantText(t, dialNBD(t, r.other, name), "oooo")
+	wantText(t, dialNBD(t, r.other, name), "oo")
 }
 
 // A gateway that cannot be asked is fenced, whether the client comes back at the primary or elsewhere.

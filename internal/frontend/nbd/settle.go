@@ -2,6 +2,7 @@ package nbd
 
 import (
 	"context"
+	"encoding/binary"
 	"io"
 	"net"
 	"slices"
@@ -17,13 +18,26 @@ import (
 // of connections that their clients may have abandoned. Each question has a connection of its own.
 //
 //	ALPN     atoll-nbd-settle/1
-//	request  the id in the gateway's record (16 bytes)
+//	request  the id in the gateway's record (16 bytes), then 8 bytes, big-endian: 0, or the
+//	         volume's id, which asks the receiver to relay the question to that gateway
 //	reply    1 byte: 1 those requests have ended; 2 the gateway has no clients left, but the
-//	         primary may still run their requests; any other value counts as no reply
+//	         primary may still run their requests; 3 they still run, so ask again;
+//	         any other value counts as no reply
 const settleALPN = "atoll-nbd-settle/1"
 
-// settleTimeout bounds the wait for a server that keeps its lease and its link.
-const settleTimeout = nbd.SettleTimeout + 2*time.Second
+const (
+	// busyAfter is when a gateway replies that the requests still run.
+	busyAfter = nbd.SettleTimeout + time.Second
+	// settleTimeout bounds the wait for a server that keeps its lease and its link.
+	settleTimeout = busyAfter + 2*time.Second
+	// settleDialTimeout is short, because a dial does not notice that its link breaks.
+	settleDialTimeout = 2 * time.Second
+)
+
+type settleRequest struct {
+	Gateway  atoll.UUID
+	RelayFor atoll.MediumID
+}
 
 // gatewayState is a gateway's reply.
 type gatewayState byte
@@ -32,31 +46,45 @@ const (
 	gatewaySilent gatewayState = iota
 	gatewaySettled
 	gatewayClosed
+	gatewayBusy
 )
 
 // askToSettle has the gateway of a record settle its connections.
 func (fs *followers) askToSettle(ctx context.Context, g catalog.VolumeGateway) gatewayState {
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
-	defer cancel()
 	if g.RunsAt(fs.s.env.Session().Process()) {
 		return fs.settle(ctx, g.ID)
 	}
-	servers, _ := fs.s.env.Router.Servers()
-	i := slices.IndexFunc(servers, func(r *route.Remote) bool { return g.RunsAt(r.Process) })
-	if i < 0 {
-		return gatewaySilent
+	if server := fs.serverOf(g); server != nil {
+		return settleRequest{Gateway: g.ID}.send(ctx, server)
 	}
-	conn, err := servers[i].Dial(ctx, settleALPN)
+	return gatewaySilent
+}
+
+// serverOf returns the other server that wrote a record, or nil if it has no lease.
+func (fs *followers) serverOf(g catalog.VolumeGateway) *route.Remote {
+	servers, _ := fs.s.env.Router.Servers()
+	if i := slices.IndexFunc(servers, func(r *route.Remote) bool { return g.RunsAt(r.Process) }); i >= 0 {
+		return servers[i]
+	}
+	return nil
+}
+
+func (r settleRequest) send(ctx context.Context, to *route.Remote) gatewayState {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	dialing, stop := context.WithTimeout(ctx, settleDialTimeout)
+	defer stop()
+	conn, err := to.Dial(dialing, settleALPN)
 	if err != nil {
 		return gatewaySilent
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })()
 	var reply [1]byte
-	if _, err = conn.Write(g.ID[:]); err == nil {
+	if err = binary.Write(conn, binary.BigEndian, r); err == nil {
 		_, err = io.ReadFull(conn, reply[:])
 	}
-	if err != nil || gatewayState(reply[0]) > gatewayClosed {
+	if err != nil || gatewayState(reply[0]) > gatewayBusy {
 		return gatewaySilent
 	}
 	return gatewayState(reply[0])
@@ -68,13 +96,26 @@ func (fs *followers) serveSettle(ctx context.Context, conn net.Conn) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })()
-	var id atoll.UUID
-	if _, err := io.ReadFull(conn, id[:]); err == nil {
-		_, _ = conn.Write([]byte{byte(fs.settle(ctx, id))}) // The other server fences this one without a reply.
+	var r settleRequest
+	if binary.Read(conn, binary.BigEndian, &r) == nil {
+		_, _ = conn.Write([]byte{byte(fs.answerSettle(ctx, r))}) // The other server asks again without a reply.
 	}
 }
 
+func (fs *followers) answerSettle(ctx context.Context, r settleRequest) gatewayState {
+	if r.RelayFor == 0 {
+		return fs.settle(ctx, r.Gateway)
+	}
+	list, _ := fs.s.env.Catalog.VolumeGateways(ctx, r.RelayFor)
+	if i := slices.IndexFunc(list, func(g catalog.VolumeGateway) bool { return g.ID == r.Gateway }); i >= 0 {
+		return fs.askToSettle(ctx, list[i])
+	}
+	return gatewayBusy // The record is gone or was not read, so the other server lists the gateways again.
+}
+
 func (fs *followers) settle(ctx context.Context, id atoll.UUID) gatewayState {
+	ctx, cancel := context.WithTimeout(ctx, busyAfter)
+	defer cancel()
 	found, ok := fs.byID.Load(id)
 	if !ok {
 		return gatewayClosed
@@ -82,7 +123,7 @@ func (fs *followers) settle(ctx context.Context, id atoll.UUID) gatewayState {
 	f := found.(*FailoverDevice)
 	switch {
 	case f.At.Load() != nil && fs.s.nbd.Settle(ctx, f.dev) != nil:
-		return gatewaySilent
+		return gatewayBusy
 	case f.Lost.Load(), fs.life.Err() != nil: // A call may have returned before its outcome was known.
 		return gatewayClosed
 	}

@@ -67,6 +67,7 @@ type conn struct {
 	chunk     *grant      // which small requests join; as in
 	overQuota atomic.Bool // the reader waits for quota
 	receiving atomic.Bool // the payload of a request with a grant
+	arriving  atomic.Bool // A write has begun to arrive, and inFlight does not count it yet.
 	out       replies
 	writes    writeQueue
 	paces     [2]pace       // of reads and writes
@@ -331,6 +332,8 @@ func (c *conn) next() (*request, error) {
 		return nil, err
 	}
 	if h.typ == cmdWrite {
+		c.arriving.Store(true)
+		defer c.arriving.Store(false)
 		if err := c.readPayload(r); err != nil {
 			c.budget.release(r.cost)
 			r.free()

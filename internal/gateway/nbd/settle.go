@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// SettleTimeout is how long Settle lets a connection be neither idle nor provably in use.
+	// SettleTimeout is how long Settle lets a client leave a reply unacknowledged or a write half sent.
 	SettleTimeout = 10 * time.Second
 	// proxyLag is how long a proxy may go on acknowledging replies after it has passed one to a client that has left.
 	proxyLag = 100 * time.Millisecond
@@ -44,9 +44,10 @@ func (s *Server) Settle(ctx context.Context, dev Device) error {
 // closed socket does not do.
 func (c *conn) settle(ctx context.Context, dev Device) error {
 	var proof liveness
-	deadline := time.Now().Add(SettleTimeout)
+	var silence clientSilence
 	for backoff := retry.NewBackoff(time.Millisecond, 20*time.Millisecond); ; {
 		p, isTCP := c.raw.progress()
+		arriving := c.arriving.Load() // This is read before inFlight, which rises before it is cleared.
 		switch {
 		case c.isGone(dev):
 			if c.hurry(ctx) {
@@ -54,9 +55,9 @@ func (c *conn) settle(ctx context.Context, dev Device) error {
 			}
 		case !isTCP: // A Unix socket shows at once that its client has left.
 			return nil
-		case p.drained && c.inFlight.Load() == 0, proof.observe(p, time.Now()):
+		case p.drained && !arriving && c.inFlight.Load() == 0, proof.observe(p, time.Now()):
 			return nil
-		case time.Now().After(deadline):
+		case silence.observe(p, arriving, c.in.moved.Load(), time.Now()) > SettleTimeout:
 			c.s.o.Log.Warn("stalled client disconnected, because its export was opened at another server", "peer", c.peer)
 			c.hangup()
 		}
@@ -64,6 +65,21 @@ func (c *conn) settle(ctx context.Context, dev Device) error {
 			return fmt.Errorf("requests of an earlier connection still run: %w", atoll.ErrBusy)
 		}
 	}
+}
+
+// clientSilence measures how long a connection has waited for its client. A wait for storage does not count.
+type clientSilence struct {
+	since        time.Time
+	acked, reads uint64
+}
+
+// observe takes a sample and returns the length of the wait. reads grows whenever bytes are received.
+func (s *clientSilence) observe(p tcpProgress, arriving bool, reads uint64, now time.Time) time.Duration {
+	waits := p.acked < p.total || p.drained && arriving
+	if !waits || s.since.IsZero() || p.acked != s.acked || reads != s.reads {
+		*s = clientSilence{now, p.acked, reads}
+	}
+	return now.Sub(s.since)
 }
 
 // liveness proves that a peer uses its connection: it acknowledges a new reply, and then another

@@ -25,3 +25,26 @@ func TestLivenessNeedsTwoNewAcknowledgements(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyWaitsForTheClientCountAsSilence(t *testing.T) {
+	var silence clientSilence
+	for i, s := range []struct {
+		acked, total, reads uint64
+		arriving            bool
+		want                time.Duration
+	}{
+		{10, 10, 1, false, 0},
+		{10, 10, 1, false, 0}, // The request waits for storage.
+		{10, 30, 1, false, time.Second},
+		{10, 30, 1, false, 2 * time.Second},
+		{20, 30, 1, false, 0},
+		{30, 30, 2, true, 0},
+		{30, 30, 2, true, time.Second}, // The rest of a payload is missing.
+		{30, 30, 3, true, 0},
+	} {
+		p := tcpProgress{drained: true, acked: s.acked, total: s.total}
+		if got := silence.observe(p, s.arriving, s.reads, time.Unix(int64(i), 0)); got != s.want {
+			t.Errorf("sample %d: silent for %v, want %v", i, got, s.want)
+		}
+	}
+}
