@@ -42,6 +42,7 @@ func (r *raw) Ioctl(_ <-chan struct{}, in *gofuse.IoctlIn, data []byte, _ *gofus
 		if flags<<shift>>shift != flags || !allZero(data[4:]) { // Extent sizes and project IDs are not supported.
 			return gofuse.Status(unix.EOPNOTSUPP)
 		}
+		r.c.RevokeAllLeases(r.node(in.NodeId)) // The kernel would keep the old ctime.
 		return status(r.c.SetFlags(r.node(in.NodeId), fs.Flags(flags<<shift)))
 	}
 	return gofuse.Status(unix.ENOTTY)

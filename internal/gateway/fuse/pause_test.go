@@ -28,11 +28,10 @@ type primary struct {
 	f      *fs.FS
 	epoch  uint64
 	served sync.WaitGroup
-	leases func() bool
 }
 
 func newPrimary(t testing.TB) *primary {
-	p := &primary{t: t, v: newVolume(t), leases: always}
+	p := &primary{t: t, v: newVolume(t)}
 	p.open()
 	t.Cleanup(func() {
 		no(t, p.f.Close(context.Background()))
@@ -44,7 +43,7 @@ func newPrimary(t testing.TB) *primary {
 func (p *primary) open() {
 	var err error
 	p.epoch++
-	p.f, err = fs.Open(p.t.Context(), p.v.Volume, fs.Options{Medium: 1, Epoch: p.epoch, ReadLeases: p.leases})
+	p.f, err = fs.Open(p.t.Context(), p.v.Volume, fs.Options{Medium: 1, Epoch: p.epoch, ReadLeases: always})
 	no(p.t, err)
 }
 

@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"context"
+	"encoding/binary"
 	"sync"
 	"time"
 
@@ -64,6 +65,9 @@ func (s *responder) invalidateLease(ctx context.Context, l fs.ReadLease) bool {
 	r := s.raw
 	kernel := &notifier{send: func(p []byte) unix.Errno { return s.link.revoke(ctx, p) }}
 	notify := func() gofuse.Status {
+		if ctx.Err() != nil { // The change no longer waits, and a notice could overtake the answer that reports it.
+			return gofuse.Status(unix.ETIMEDOUT)
+		}
 		if l.Name == "" {
 			return kernel.InodeNotify(r.kernelID(l.Ino), -1, 0)
 		}
@@ -118,16 +122,27 @@ func (c *remote) revoke(ctx context.Context, notice []byte) unix.Errno {
 	return unix.ETIMEDOUT
 }
 
-// revoke gives the kernel a notice, which may wait for answers that come behind it.
+// revoke gives the kernel a notice. One about a name may wait for answers that come behind it. One about attributes
+// takes no page or directory lock, and must reach the kernel before those answers.
 func (r *relay) revoke(c controlMessage) {
+	write := sync.OnceValue(func() unix.Errno { return r.m.dev.write(c.Notice, nil) })
+	if isAttrNotice(c.Notice) && !isClosed(r.ended) {
+		_ = write() // The helper sends the result.
+	}
 	r.news.Add(1)
 	r.helpers.Go(func() {
 		defer r.news.Done()
 		if !isClosed(r.ended) {
-			errno := r.m.dev.write(c.Notice, nil)
+			errno := write()
 			_ = r.send(controlMessage{Kind: kindResult, Call: c.Call, Errno: errno}.request()) // A failed send closes the connection.
 		}
 	})
+}
+
+// isAttrNotice reports whether a notice drops an inode's attributes and none of its data.
+func isAttrNotice(p []byte) bool {
+	const offsetAt = replyHeader + 8
+	return len(p) >= offsetAt+8 && binary.NativeEndian.Uint32(p[4:]) == noticeInode && int64(binary.NativeEndian.Uint64(p[offsetAt:])) < 0
 }
 
 // currentTicket returns the ticket, which says whether the mount has outwaited its read leases.

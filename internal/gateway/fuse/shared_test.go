@@ -27,10 +27,6 @@ type pair [2]*crashing
 
 func newPair(t *testing.T) pair {
 	p := newPrimary(t)
-	if !tiertest.FullSize() { // With read leases, each of the many crashes waits for their expiry.
-		p.leases = nil
-		p.restart()
-	}
 	return pair{p.mountCrashing(t, false, Options{}), p.mountCrashing(t, false, Options{RemoteUser: &RemoteUser{}, Owner: "alice"})}
 }
 
@@ -92,6 +88,7 @@ func (both pair) through(t *testing.T, step func(mount int, dir string) error) (
 
 // Two writers of different files lose nothing that they have not synced.
 func TestWritersOfOwnFiles(t *testing.T) {
+	tiertest.Extended(t)
 	both, local, seed := newPair(t), t.TempDir(), rand.Uint64()
 	t.Log("seed", seed)
 	var changes [2]*rand.Rand
@@ -113,6 +110,7 @@ func TestWritersOfOwnFiles(t *testing.T) {
 
 // Each append to a common file is there once, even where the lines cannot be told apart.
 func TestWritersOfOneLog(t *testing.T) {
+	tiertest.Extended(t)
 	both := newPair(t)
 	steps := both.through(t, func(_ int, dir string) error {
 		return withFile(dir+"/log", unix.O_WRONLY|unix.O_CREAT|unix.O_APPEND, func(fd int) error { _, err := unix.Write(fd, []byte("1234567\n")); return err })
@@ -125,6 +123,7 @@ func TestWritersOfOneLog(t *testing.T) {
 
 // Locks exclude through crashes, and no update that was made under one is lost.
 func TestWritersOfOneCounter(t *testing.T) {
+	tiertest.Extended(t)
 	both := newPair(t)
 	var inside atomic.Bool
 	steps := both.through(t, func(_ int, dir string) error {

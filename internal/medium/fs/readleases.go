@@ -20,7 +20,7 @@ const (
 	leaseQuiet = 3 * time.Second
 	// leasePenalty is how long a client gets no leases after it has let a revocation run into the expiry.
 	leasePenalty = 10 * time.Second
-	// maxLeases bounds a file system's leases, and also its recently changed inodes. Beyond it nothing is granted.
+	// maxLeases bounds a file system's leases, and also its recently changed inodes. Beyond it no new key is leased.
 	maxLeases = 1 << 15
 )
 
@@ -123,11 +123,11 @@ func (c *Client) LeaseEntry(dir uint64, name string, a *Attr, since time.Time) (
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h, expires := t.eligible(c.id, a.Ino, since), time.Now().Add(d+cacheMargin)
-	if h == nil {
+	if h == nil || !t.fits(h, LeaseKey{Ino: a.Ino}) {
 		return 0, 0
 	}
 	t.grant(h, ReadLease{LeaseKey: LeaseKey{Ino: a.Ino}, Target: a.Ino}, expires)
-	if t.eligible(c.id, dir, since) == nil || h.moving > 0 || h.moved.After(since) {
+	if t.eligible(c.id, dir, since) == nil || h.moving > 0 || h.moved.After(since) || !t.fits(h, LeaseKey{dir, name}) {
 		return 0, d
 	}
 	t.grant(h, ReadLease{LeaseKey: LeaseKey{dir, name}, Target: a.Ino}, expires)
@@ -147,7 +147,7 @@ func (c *Client) LeaseAttr(a *Attr, since time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h, key, now := t.eligible(c.id, a.Ino, since), LeaseKey{Ino: a.Ino}, time.Now()
-	if h == nil {
+	if h == nil || !t.fits(h, key) {
 		return 0
 	}
 	expires := now.Add(d + cacheMargin)
@@ -178,7 +178,7 @@ func (t *leaseTable) eligible(id, ino uint64, since time.Time) *leaseHolder {
 	if last.by == id {
 		last.at = last.byOthers
 	}
-	if h == nil || h.invalidate == nil || since.Before(h.barred) || t.count >= maxLeases {
+	if h == nil || h.invalidate == nil || since.Before(h.barred) {
 		return nil
 	}
 	if time.Since(since) > MaxCacheTime { // A sweep may have removed a change that followed the read.
@@ -188,6 +188,11 @@ func (t *leaseTable) eligible(id, ino uint64, since time.Time) *leaseHolder {
 		return nil
 	}
 	return h
+}
+
+// fits reports whether the table can take a lease. A renewal always fits.
+func (t *leaseTable) fits(h *leaseHolder, key LeaseKey) bool {
+	return t.count < maxLeases || h.leases[key] != nil
 }
 
 // grant records a lease, without shortening an earlier one of the same key.
@@ -302,17 +307,29 @@ func (t *leaseTable) sweep() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
+	changes := len(t.changes)
 	maps.DeleteFunc(t.changes, func(_ uint64, c lastChange) bool { return now.Sub(c.at) > leaseQuiet })
+	t.changes = shrunk(t.changes, changes)
 	t.late = slices.DeleteFunc(t.late, func(r lateRevocation) bool { return !r.lease.live() })
 	for id, h := range t.holders {
+		leases := len(h.leases)
 		for key, l := range h.leases {
 			if l.obsolete(now) {
 				t.remove(h, key)
 			}
 		}
+		h.leases = shrunk(h.leases, leases)
 		if h.invalidate == nil && len(h.leases) == 0 && now.After(h.inherited) && now.After(h.barred) {
 			delete(t.holders, id)
 		}
 	}
 	t.used.Store(len(t.holders) > 0)
+}
+
+// shrunk copies a map that has lost more than half of its entries, because a map never frees their memory.
+func shrunk[K comparable, V any](m map[K]V, before int) map[K]V {
+	if 2*len(m) >= before {
+		return m
+	}
+	return maps.Collect(maps.All(m))
 }

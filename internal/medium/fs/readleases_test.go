@@ -101,3 +101,26 @@ func TestReadLeaseNeedsPrimaryAndLevel(t *testing.T) {
 		l.wantLease(t, 0)
 	})
 }
+
+func TestExpiringLeaseGetsNoNotice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLeasing()
+		l.wantLease(t, MaxCacheTime)
+		time.Sleep(MaxCacheTime)
+		l.wantWait(t, l.writer, cacheMargin)
+		if l.revoked != 0 {
+			t.Errorf("%d revocations, want none", l.revoked)
+		}
+	})
+}
+
+func TestFullLeaseTableRenews(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLeasing()
+		l.wantLease(t, MaxCacheTime)
+		l.reader.f.leases.count = maxLeases
+		l.wantLease(t, MaxCacheTime)
+		l.file.Ino++
+		l.wantLease(t, 0)
+	})
+}

@@ -132,15 +132,16 @@ func (t *leaseTable) beginRevocation(h *leaseHolder, l *readLease) {
 	if invalidate == nil || l.outdated {
 		return
 	}
-	if time.Until(l.expires) > cacheMargin { // With less time, a prompt client could be late too.
-		context.AfterFunc(ctx, func() {
-			t.mu.Lock()
-			defer t.mu.Unlock()
-			if ctx.Err() == context.DeadlineExceeded {
-				h.barred = time.Now().Add(leasePenalty)
-			}
-		})
+	if time.Until(l.expires) <= cacheMargin { // The notice could arrive after the change; see LeaseAttr for the harm.
+		return
 	}
+	context.AfterFunc(ctx, func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if ctx.Err() == context.DeadlineExceeded {
+			h.barred = time.Now().Add(leasePenalty)
+		}
+	})
 	go func() {
 		if invalidate(ctx, l.ReadLease) {
 			end()
