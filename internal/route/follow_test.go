@@ -13,6 +13,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/gateway/fuse"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
@@ -61,6 +63,18 @@ func useVolume(t *testing.T, s *server.Server, name string) func(int) {
 	}
 }
 
+// useDatabase returns a step that reads a key of db0 many times through a server.
+func useDatabase(t *testing.T, s *server.Server) func(int) {
+	redis := dialRedis(t, s)
+	return func(int) {
+		const pipeline = 50
+		redis.Want("value", strings.Repeat("GET key\r\n", pipeline))
+		for range pipeline - 1 {
+			redis.Want("value", "") // An empty line is no command.
+		}
+	}
+}
+
 func handOver(t *testing.T, name string, from, to *server.Server) error {
 	h, ok := clienttest.Handle(from, name)
 	if !ok {
@@ -76,15 +90,8 @@ func TestPrimaryFollowsClients(t *testing.T) {
 	create(t, first, "disk1", "writeback")
 	idle := dialNBD(t, first, "disk1")
 	dialRedis(t, first).Want("+OK", "SET key value")
-	redis := dialRedis(t, second)
 	defer keepBusy(t, useVolume(t, second, "disk1"))()
-	defer keepBusy(t, func(int) {
-		const pipeline = 50
-		redis.Want("value", strings.Repeat("GET key\r\n", pipeline))
-		for range pipeline - 1 {
-			redis.Want("value", "") // An empty line is no command.
-		}
-	})()
+	defer keepBusy(t, useDatabase(t, second))()
 	eventually(t, "the volume follows", func() bool { return isOpen(second, "disk1") })
 	eventually(t, "the database follows", func() bool { return isOpen(second, "db0") })
 	clienttest.NoError(t, idle.Flush(t.Context()))
@@ -114,6 +121,30 @@ func TestMovedAndPinnedMediaStay(t *testing.T) {
 	}
 	release()
 	eventually(t, "the volume follows without its pin", func() bool { return isOpen(second, "pinned") })
+}
+
+// The first transaction across databases may come at any time, and its second database may be closed until then.
+func TestFollowingSplitsNoDatabases(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	first, second := followingPair(t)
+	c := dialRedis(t, first)
+	c.Want("+OK", "SET key value")
+	succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "db1", Kind: "db"}))
+	controls := []string{"control1", "control2"}
+	for _, name := range controls {
+		create(t, first, name, "writeback")
+		dialNBD(t, first, name)
+	}
+	defer keepBusy(t, useDatabase(t, second))()
+	for _, name := range controls { // The database has had twice the time that these need.
+		stop := keepBusy(t, useVolume(t, second, name))
+		eventually(t, "a volume follows", func() bool { return isOpen(second, name) })
+		stop()
+	}
+	if !isOpen(first, "db0") {
+		t.Error("db0 has left without db1")
+	}
 }
 
 func TestFollowingAbortsNoTransaction(t *testing.T) {
@@ -198,4 +229,34 @@ func TestFileSystemFollowsMount(t *testing.T) {
 	if got, err := os.ReadFile(other.Name()); err != nil || !bytes.Equal(got, last) {
 		t.Errorf("the other mount reads %q, want %q: %v", got, last, err)
 	}
+}
+
+// The mount is made as "atoll mount --client" makes it.
+func TestClientMountLetsFileSystemFollow(t *testing.T) {
+	tiertest.Extended(t)
+	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
+		t.Skip("needs root and /dev/fuse")
+	}
+	dir, o := clienttest.MountPoint(t), fuse.Options{Name: "files"}
+	first, second := servertest.Pair(t)
+	succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: o.Name, Kind: "fs"}))
+	_, release := clienttest.Hold(t, first, o.Name)
+	conn, err := clienttest.API(t, first).Switch(t.Context(), files.Address(o.Name, ""), files.MountProtocol)
+	release()
+	clienttest.NoError(t, err)
+	mount, err := fuse.Relay(conn, dir, o)
+	clienttest.NoError(t, err)
+	clienttest.NoError(t, os.Mkdir(filepath.Join(dir, "kept"), 0o700))
+
+	eventually(t, "the file system leaves", func() bool { return handOver(t, o.Name, first, second) == nil })
+	paused, err := mount.Pause()
+	clienttest.NoError(t, err)
+	eventually(t, "the mount resumes", func() bool {
+		if conn, err = clienttest.API(t, second).Switch(t.Context(), files.Address(o.Name, ""), files.MountProtocol); err == nil {
+			mount, err = paused.Relay(conn, o)
+		}
+		return err == nil
+	})
+	clienttest.NoError(t, os.Remove(filepath.Join(dir, "kept")))
+	clienttest.NoError(t, mount.Abort())
 }

@@ -24,8 +24,11 @@ func usageOf(local *route.Local, conn net.Conn) *fuse.Usage {
 // allowFollowing lets a file system follow its clients whenever the mount of a path would resume, until end is called.
 func allowFollowing(local *route.Local, path string, o fuse.Options) (end func()) {
 	return local.Open.AddGuard(mediaset.Guard{Pauses: true, Ready: func(context.Context) bool {
+		if resumable := o.Usage.Resumable(); !resumable || path == "" || path == "/" {
+			return resumable // The walk below attaches a second client, which slows a sole mount for good.
+		}
 		root, err := subdirectory(local.Engine.(*fs.FS), path) // A mount resumes by its path, which may have been renamed.
-		return err == nil && root == o.Root && o.Usage.Resumable()
+		return err == nil && root == o.Root
 	}})
 }
 

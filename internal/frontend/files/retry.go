@@ -81,6 +81,10 @@ func (d *fileGateway) tryAtPrimary(w http.ResponseWriter, r *http.Request, name 
 	case local == nil:
 		d.serveHere(w, r)
 		return false, nil
+	case isMount(r): // A mount takes its own reference. A second one would keep the file system from following.
+		local.Leave()
+		d.serveHere(w, r)
+		return false, nil
 	}
 	defer local.Leave()
 	local.Open.CountRequest(mediaset.Origin(r.TLS), 0)

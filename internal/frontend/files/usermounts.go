@@ -61,7 +61,10 @@ func (f *Mounts) openForUser(r *http.Request, name, path string) (*route.Local, 
 		return nil, o, err
 	}
 	act := route.ActionFor(name)
-	local, _, err := f.env.Router.Open(r.Context(), request(r.Context(), name, act))
+	local, remote, err := f.env.Router.Open(r.Context(), request(r.Context(), name, act))
+	if remote != nil {
+		err = fmt.Errorf("file system %q has moved to server %s: %w", name, remote.Process.Host, atoll.ErrBusy)
+	}
 	if err != nil {
 		return nil, o, err
 	}

@@ -64,8 +64,14 @@ func (s *Server) pins(d *db.DB) bool {
 	return s.l.jobs.holds(d)
 }
 
-// pins reports whether the client watches keys of a database, or is in a long command that may use it.
+// pins reports whether the client watches keys of a database, is in a long command that may use it, or has
+// found it through a Sentinel, in which case a move closes the connection.
 func (c *conn) pins(d *db.DB) bool {
+	if c.master != "" {
+		if o := c.l.s.known(c.user, c.master); o != nil && o.DB == d {
+			return true
+		}
+	}
 	if c.away && c.last == "sync" || slices.ContainsFunc(c.watched, func(w watch) bool { return w.db == d }) {
 		return true
 	}
