@@ -148,7 +148,7 @@ func redisCache(t *testing.T, at target) func() {
 // redisSessionCommands do not use the selected database.
 var redisSessionCommands = strings.Fields(`acl auth bgsave client command config discard echo exec flushall hello
 	info lastsave latency lolwut monitor multi ping psubscribe publish pubsub punsubscribe quit replconf reset save script
-	select shutdown slowlog spublish ssubscribe subscribe sunsubscribe swapdb time unsubscribe unwatch wait waitaof`)
+	select sentinel shutdown slowlog spublish ssubscribe subscribe sunsubscribe swapdb time unsubscribe unwatch wait waitaof`)
 
 // redisTransferCommands use the selected database, although COMMAND gives them no such flag.
 var redisTransferCommands = strings.Fields(`migrate replicaof role slaveof sync`)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -56,7 +57,7 @@ func (s *Membership) KeepIdentity(ctx context.Context) {
 				t.Reset(min(every, time.Minute))
 			}
 		}
-		if m := s.home.Identity.Member(); !time.Now().Before(m.Renew()) || !m.Names(s.cfg.SharedNames) {
+		if m := s.home.Identity.Member(); !time.Now().Before(m.Renew()) || !m.Names(s.cfg.announcedNames()) {
 			if err := s.renewCertificate(ctx, m); err != nil {
 				soon("certificate not renewed", err)
 			}
@@ -80,6 +81,14 @@ func (s *Membership) KeepIdentity(ctx context.Context) {
 		}
 		heeded = a.Rev
 	}
+}
+
+// announcedNames returns the names that clients are sent to, which cannot wait for the next regular renewal.
+func (c *Config) announcedNames() []string {
+	if !slices.Contains(c.names(), c.RedisHost) { // It is empty or a wildcard.
+		return c.SharedNames
+	}
+	return append([]string{c.RedisHost}, c.SharedNames...)
 }
 
 // renewCertificate gets another certificate for the key in use: from the authority

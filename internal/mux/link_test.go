@@ -86,8 +86,8 @@ func TestStreamsKeepTheirBytesApart(t *testing.T) {
 			}
 		})
 	}
-	p.acceptor.Retire()
 	wg.Wait()
+	p.acceptor.Retire()
 	p.running.Wait()
 }
 

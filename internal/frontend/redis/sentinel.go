@@ -108,11 +108,7 @@ func (t *topology) find(ctx context.Context, user, name string) (database, error
 
 // Masters implements resp.Topology.
 func (t *topology) Masters(ctx context.Context, user string) ([]resp.Master, error) {
-	who, err := t.front.env.Auth.Identify(ctx, auth.LoggedIn(user))
-	if err != nil {
-		return nil, err
-	}
-	records, err := t.allDatabases(ctx)
+	records, err := t.usableDatabases(ctx, user)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +119,7 @@ func (t *topology) Masters(ctx context.Context, user string) ([]resp.Master, err
 			name = short
 		}
 		switch {
-		case !who.May(auth.Write, rec.Owner) || !resp.IsMasterName(name) || request(user, name).Name != rec.Name:
+		case !resp.IsMasterName(name) || request(user, name).Name != rec.Name:
 		case name == "db0":
 			list[0].id = rec.ID
 		default:
@@ -131,6 +127,16 @@ func (t *topology) Masters(ctx context.Context, user string) ([]resp.Master, err
 		}
 	}
 	return t.locateSome(ctx, user, list)
+}
+
+// usableDatabases returns those of allDatabases that a user may write to.
+func (t *topology) usableDatabases(ctx context.Context, user string) ([]catalog.Medium, error) {
+	who, err := t.front.env.Auth.Identify(ctx, auth.LoggedIn(user))
+	if err != nil {
+		return nil, err
+	}
+	records, err := t.allDatabases(ctx)
+	return slices.DeleteFunc(slices.Clone(records), func(m catalog.Medium) bool { return !who.May(auth.Write, m.Owner) }), err
 }
 
 // allDatabases returns the names, ids and owners of all databases. The result must not be changed.
@@ -150,8 +156,17 @@ func (t *topology) allDatabases(ctx context.Context) ([]catalog.Medium, error) {
 // Monitored implements resp.Topology.
 func (t *topology) Monitored(ctx context.Context, user string) ([]resp.Master, error) {
 	ports, err := t.front.env.Catalog.RedisPorts(ctx)
+	if err != nil || len(ports) == 0 {
+		return nil, err
+	}
+	t.listing.Forget("") // A read that is under way may have missed the change to announce.
+	records, err := t.usableDatabases(ctx, user)
 	if err != nil {
 		return nil, err
+	}
+	ids := map[string]atoll.MediumID{}
+	for _, rec := range records {
+		ids[rec.Name] = rec.ID
 	}
 	names := map[string]bool{}
 	for _, p := range ports {
@@ -159,10 +174,8 @@ func (t *topology) Monitored(ctx context.Context, user string) ([]resp.Master, e
 	}
 	var list []database
 	for name := range names {
-		if d, err := t.find(ctx, user, name); err == nil {
-			list = append(list, d)
-		} else if !errors.Is(err, atoll.ErrNotExist) {
-			return nil, err
+		if id, ok := ids[request(user, name).Name]; ok || resp.Numbered(name) {
+			list = append(list, database{name, id})
 		}
 	}
 	return t.locateSome(ctx, user, list)

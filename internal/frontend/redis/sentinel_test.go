@@ -149,6 +149,7 @@ func TestSentinel(t *testing.T) {
 			c.want("+OK", "AUTH default@@jobs anything")
 			staysInJobs(c)
 		}
+		moveTo(t, first, "jobs", first) // Another server could redirect the client midway.
 		staysInJobs(dialMaster(t, dialRedis(t, first).master("jobs")))
 		dialRedis(t, first).want("numbered", "GET k")
 	})
@@ -229,8 +230,12 @@ func sentinelMove(t *testing.T, from, to *server.Server) {
 		client.SetDeadline(time.Now().Add(patience))
 		fmt.Fprint(client, "EXISTS k\r\n")
 		_, err := client.Reader.ReadString('\n')
+		if err != nil && err != io.EOF {
+			t.Errorf("the connection did not end cleanly: %v", err)
+		}
 		return err != nil
 	})
+	fmt.Fprint(client, "SET k dropped\r\n")
 	inMulti.want("+QUEUED", "GET k")
 	inMulti.wantFlat("named", "EXEC")
 	for reply := bob.flat("PING"); reply != "pong "; reply = bob.flatReply() {

@@ -65,11 +65,12 @@ func (s *Server) pins(d *db.DB) bool {
 }
 
 // pins reports whether the client watches keys of a database, or is in a long command that may use it.
+// A Sentinel client pins its database too, because go-redis repeats the commands under way when a master moves.
 func (c *conn) pins(d *db.DB) bool {
 	if c.away && c.last == "sync" || slices.ContainsFunc(c.watched, func(w watch) bool { return w.db == d }) {
 		return true
 	}
-	if c.long.going == nil && c.long.coming == nil && !(c.away && (c.long.came != nil || c.last == "migrate")) {
+	if c.master == "" && c.long.going == nil && c.long.coming == nil && !(c.away && (c.long.came != nil || c.last == "migrate")) {
 		return false
 	}
 	o := c.l.s.known(c.user, c.dbName)

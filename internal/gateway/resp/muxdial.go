@@ -152,6 +152,9 @@ func (p *muxPool) reap() {
 		}
 		if delete(p.dials, server); d.link != nil {
 			d.link.Retire()
+			if used, _ := d.state(); !used { // A session may have begun just before Retire.
+				d.link.Shutdown(muxTimeout)
+			}
 		}
 	}
 }

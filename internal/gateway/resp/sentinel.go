@@ -68,11 +68,18 @@ func (s *Server) ServeMaster(ln net.Listener, name string) error {
 
 // bindToPort binds a new client to the database whose port it came to, if any.
 func (c *conn) bindToPort() {
-	_, port, _ := net.SplitHostPort(c.at)
-	if name, ok := c.l.s.masterPorts.Load(port); ok {
-		c.master = name.(string)
+	if c.master = c.l.s.masterAt(c.at); c.master != "" {
 		c.bound, c.dbName = c.master, c.master
 	}
+}
+
+// masterAt returns the name of the database whose port a local address has, or "".
+func (s *Server) masterAt(addr string) string {
+	_, port, _ := net.SplitHostPort(addr)
+	if name, ok := s.masterPorts.Load(port); ok {
+		return name.(string)
+	}
+	return ""
 }
 
 func (c *conn) sentinel(_ *db.Tx, a [][]byte) {

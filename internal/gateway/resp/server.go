@@ -319,6 +319,11 @@ func (l *loop) add(c *conn, full bool) {
 		c.close()
 		return
 	}
+	if err := c.watchTransport(); err != nil { // Even a refusal may have to wait for space on a link.
+		l.s.log.Warn("client dropped", "err", err)
+		c.close()
+		return
+	}
 	if full && !l.dropAnonymous(c) {
 		l.s.rejected++
 		c.fail("ERR max number of clients reached")
@@ -332,11 +337,6 @@ func (l *loop) add(c *conn, full bool) {
 			c.leave()
 			return
 		}
-	}
-	if err := c.watchTransport(); err != nil {
-		l.s.log.Warn("client dropped", "err", err)
-		c.close()
-		return
 	}
 	c.more = true
 	c.goOn()
@@ -434,7 +434,10 @@ func (s *Server) serveTLS(tc *tls.Conn, relayed bool) {
 			io.Copy(outer, in)
 			outer.(*net.UnixConn).CloseWrite()
 		})
-		io.Copy(tc, outer) // ends when the loop closes its side
+		_, err = io.Copy(tc, outer) // ends when the loop closes its side
+		if err == nil && !relayed && s.masterAt(address(tc.LocalAddr())) != "" {
+			s.lingerTLS(tc, &wg)
+		}
 		tc.Close()
 		wg.Wait()
 	})

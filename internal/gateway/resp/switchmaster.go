@@ -2,7 +2,9 @@ package resp
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/retry"
@@ -17,8 +19,14 @@ const (
 	upChannel = "-sdown"
 	// announcePause is the least time between two rounds of lookups for subscribers.
 	announcePause = 250 * time.Millisecond
+	// maxAnnouncePause is the limit to which failed lookups lengthen that time.
+	maxAnnouncePause = 2 * time.Second
 	// redirectPause is the least time between two lookups for the forwarded clients of a master.
 	redirectPause = time.Second
+	// redirectAgain is the least time between two redirects to the same primary.
+	redirectAgain = time.Minute
+	// lingerFor is how long a redirected client has to read its last replies and close the connection.
+	lingerFor = 10 * time.Second
 )
 
 // switches is the loop's state for changes of masters.
@@ -32,8 +40,9 @@ type masterState struct {
 	addr     string
 	lookedUp time.Time // lookedUp is when the lookup of addr began.
 
-	nextCheck  time.Time // nextCheck is when followPrimary may look again.
-	redirected Master    // redirected is where clients were last sent.
+	nextCheck    time.Time // nextCheck is when followPrimary may look again.
+	redirected   Master    // redirected is where clients were last sent.
+	redirectedAt time.Time
 }
 
 func (s *Server) masterState(user, name string) *masterState {
@@ -126,6 +135,7 @@ func (s *Server) wakeAnnouncer(pattern []byte) {
 
 // runAnnouncer locates the subscribers' masters after each change, until no subscriber is left.
 func (s *Server) runAnnouncer(ctx context.Context, changed <-chan struct{}, again func()) {
+	pause := announcePause
 	for audience := make(chan []string, 1); ; {
 		select {
 		case <-changed:
@@ -138,13 +148,16 @@ func (s *Server) runAnnouncer(ctx context.Context, changed <-chan struct{}, agai
 		case users = <-audience:
 		case <-ctx.Done():
 		}
+		longer := min(2*pause, maxAnnouncePause)
+		pause = announcePause
 		for _, user := range users {
 			if _, err := s.locate(user, s.o.Topology.Monitored); err != nil {
 				s.log.Debug("masters not located", "user", user, "err", err)
+				pause = longer
 				again()
 			}
 		}
-		if len(users) == 0 || retry.Sleep(ctx, announcePause) != nil {
+		if len(users) == 0 || retry.Sleep(ctx, pause) != nil {
 			return
 		}
 	}
@@ -187,14 +200,14 @@ func (c *conn) followPrimary() {
 	})
 }
 
-// redirect disconnects a user's clients of a master. It does so once for each epoch: a client that
-// comes back has been told to by its Sentinel, and would be told so again.
+// redirect disconnects a user's clients of a master. It seldom does so twice in an epoch: a client that
+// comes back has been told to by its Sentinel, and may be told so again.
 func (s *Server) redirect(user string, to Master) {
 	known := s.masterState(user, to.Name)
-	if known.redirected == to {
+	if known.redirected == to && time.Since(known.redirectedAt) < redirectAgain {
 		return
 	}
-	known.redirected = to
+	known.redirected, known.redirectedAt = to, time.Now()
 	for _, c := range s.l.conns {
 		if c.user == user && c.master == to.Name && c.dbName == to.Name {
 			c.redirected = true
@@ -206,11 +219,31 @@ func (s *Server) redirect(user string, to Master) {
 // closeIfRedirected closes a redirected connection, unless it would lose a reply, a transaction or messages.
 func (c *conn) closeIfRedirected() {
 	switch {
-	case !c.redirected:
+	case !c.redirected || c.mem.discard:
 	case c.in || c.more || c.stopped() || len(c.out) > 0 || len(c.parser.rest) > 0:
 	case c.far != nil && (len(c.far.starts) > 0 || c.far.watching):
 	case c.multi != nil || len(c.watched) > 0 || c.subs.count() > 0 || c.monitoring || c.mute != muting{}:
 	default:
-		c.close()
+		c.linger()
+	}
+}
+
+// linger ends the output, and drops the input until the client closes. A closed socket would answer
+// further requests with a reset, which can destroy the replies to commands that have run.
+func (c *conn) linger() {
+	c.endTracking()
+	c.leaveFar()
+	c.mem.discard = true
+	c.shutdownTransport()
+	time.AfterFunc(lingerFor, func() { c.l.post(c.close) })
+}
+
+// lingerTLS passes the end of the output on to a TLS client, and waits for the goroutine that reads its input.
+func (s *Server) lingerTLS(tc *tls.Conn, reader *sync.WaitGroup) {
+	ctx, cancel := context.WithTimeout(s.running, lingerFor)
+	defer cancel()
+	if tc.CloseWrite() == nil {
+		defer context.AfterFunc(ctx, func() { _ = tc.NetConn().Close() })()
+		reader.Wait()
 	}
 }
