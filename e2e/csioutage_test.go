@@ -84,7 +84,7 @@ func TestCSIOutages(t *testing.T) {
 	if r := command(t, catalog.env, "secret\n", atollPath, "user", "add", "--server", catalog.socket(), "kubernetes", "--directory", "kubernetes"); r.code != 0 {
 		t.Fatal(r.err)
 	}
-	node := newPlugin(t, primary, "a")
+	node := newPluginAt(t, primary.socket(), "a")
 	for name, outage := range map[string]func(t *testing.T, medium string){
 		"stop-without-catalog": func(*testing.T, string) {
 			catalog.signal(syscall.SIGSTOP)

@@ -25,7 +25,7 @@ import (
 // and shares the node's directory with the test, which is the host.
 type plugin struct {
 	name, dir, program string
-	server             *server
+	server             string // server is the value of --server.
 	cgroup             string // cgroup is empty if the test may not create one.
 	cmd                *exec.Cmd
 	log                syncBuffer
@@ -36,7 +36,12 @@ type plugin struct {
 
 // newPlugin starts a plugin. Programs in its directory "bin" hide those of the machine.
 func newPlugin(t *testing.T, s *server, name string) *plugin {
-	p := &plugin{name: name, dir: tempDir(t), program: atollPath, server: s, cgroup: newCgroup(t)}
+	return newPluginAt(t, "http://"+s.api(), name)
+}
+
+// newPluginAt is newPlugin for an address. With a socket, the plugin never continues at another server.
+func newPluginAt(t *testing.T, addr, name string) *plugin {
+	p := &plugin{name: name, dir: tempDir(t), program: atollPath, server: addr, cgroup: newCgroup(t)}
 	must(t, errors.Join(os.Chmod(p.dir, 0o755), os.Mkdir(p.dir+"/bin", 0o755), os.WriteFile(p.dir+"/password", []byte("secret\n"), 0o600)))
 	must(t, errors.Join(unix.Mount(p.dir, p.dir, "", unix.MS_BIND, ""), unix.Mount("", p.dir, "", unix.MS_SHARED, "")))
 	t.Cleanup(func() {
@@ -73,7 +78,7 @@ func (p *plugin) start(t *testing.T) {
 	t.Helper()
 	socket := p.dir + "/csi.sock"
 	p.cmd = exec.Command(p.program, "csi", "--endpoint", socket, "--node-id", p.name, "--state-dir", p.dir+"/state", "--host-pid", "1",
-		"--fence-after", "300ms", "--server", "http://"+p.server.api(), "--user", "kubernetes", "--password-file", p.dir+"/password")
+		"--fence-after", "300ms", "--server", p.server, "--user", "kubernetes", "--password-file", p.dir+"/password")
 	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = environ(p.dir, "PATH="+p.dir+"/bin:"+os.Getenv("PATH")), &p.log, &p.log
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNS}
 	must(t, p.cmd.Start())

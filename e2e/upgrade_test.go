@@ -142,9 +142,10 @@ type upgrade struct {
 	backups int
 }
 
+// dial uses the server's socket, so that the client never continues at another server.
 func (u *upgrade) dial(server int, user string) *atoll.Client {
 	u.t.Helper()
-	c, err := atoll.Dial(u.t.Context(), atoll.Options{Server: u.all[server].api(), User: user, Password: upgradePassword})
+	c, err := atoll.Dial(u.t.Context(), atoll.Options{Server: u.all[server].socket(), User: user, Password: upgradePassword})
 	if err != nil {
 		u.t.Fatal(err)
 	}
