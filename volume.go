@@ -57,6 +57,8 @@ type link struct {
 	// that a write is durable when it returns.
 	epoch uint64
 	safe  bool
+	// fencing is set if all servers could be fenced when the connection was made.
+	fencing bool
 }
 
 var (
@@ -90,7 +92,7 @@ func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 	if n := resp.MirrorVersion; n != 0 && !version {
 		name = fmt.Sprint(base, "@", n)
 	}
-	l.export = name
+	l.export, l.fencing = name, c.api.Fencing()
 	l.epoch, l.safe = resp.Epoch, resp.Cache == "writethrough"
 	err = fmt.Errorf("the server has no address that can be reached from here: %w", ErrUnavailable)
 	for _, u := range resp.Urls {
@@ -99,11 +101,14 @@ func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 			continue
 		}
 		if l.pool, err = nbd.Open(ctx, a.Beside(name).String(), c.o.Connections, nbd.DialOptions{TLS: c.api.TLS(), GreetTimeout: greetTimeout}); err == nil {
-			if !c.api.Fencing() {
+			if !l.fencing {
 				return l, nil
 			}
 			l.pool.Supervise(func(ctx context.Context) ([]string, error) {
 				now, err := c.api.Volumes.GetVolume(ctx, request)
+				if !c.api.Fencing() { // An older server has returned.
+					return nil, err
+				}
 				return now.GetUrls(), err
 			})
 			return l, nil
@@ -324,7 +329,7 @@ func (v *Volume) leftBehind(ctx context.Context, l link, err error) bool {
 	defer cancel()
 	name, _, version := strings.Cut(v.export, "@")
 	now, err := v.c.api.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: name, Open: !version})
-	return err == nil && now.Epoch > l.epoch
+	return err == nil && now.Epoch > l.epoch && l.fencing && v.c.api.Fencing()
 }
 
 // errClosed is the end of a volume that its user closed.

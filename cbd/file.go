@@ -66,11 +66,14 @@ func (f *file) locate() error {
 	return nil
 }
 
-// addresses returns where the volume is served now, and keeps no session.
+// addresses returns where the volume is served now, or nothing if a server cannot be fenced. It keeps no session.
 func (f *file) addresses(ctx context.Context) ([]string, error) {
 	a, err := f.s.callContext(ctx, "open", f.ask(question{}))
 	if err == nil {
 		_, _ = f.s.callContext(ctx, "close", f.ask(question{Session: a.Session})) // The server forgets it by itself.
+	}
+	if !a.fencing {
+		return nil, err
 	}
 	return a.URLs, err
 }

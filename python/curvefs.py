@@ -1113,9 +1113,9 @@ class _File(object):
 
     def has_left(self, endpoint):
         # type: (tuple[str, object]) -> bool
-        """Whether the cluster now serves the volume only at other addresses."""
+        """Whether the cluster now serves the volume only at other addresses, and can fence this one."""
         self.renew()
-        return endpoint not in [_endpoint(url) for url in self.urls]
+        return self.fencing and endpoint not in [_endpoint(url) for url in self.urls]
 
     def renew(self):
         """Ask where the volume is served now, unless another thread does."""

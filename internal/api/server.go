@@ -85,8 +85,8 @@ type Options struct {
 
 	// Cluster is the cluster's ID, by which clients recognize its servers.
 	Cluster string
-	// IsPeerToken, if set, reports whether a bearer token is root's at another server.
-	IsPeerToken func(token string) bool
+	// PeerGrant, if set, returns the grant of a bearer token that is root's at another server, or nil.
+	PeerGrant func(token string) *Grant
 	// Fencing, if set, reports whether to send failover.FencingHeader.
 	Fencing func() bool
 }

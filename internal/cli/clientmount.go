@@ -221,7 +221,6 @@ func (a *App) relay(ctx context.Context, req *atollv1.MountRequest, uncovered *f
 		if err != nil {
 			return err
 		}
-		_ = c.Discover(ctx) // After an error, the connection asks again by itself.
 		readOnly := req.ReadOnly || strings.Contains(req.Name, "@")
 		if name, _ := fuse.Found(req.Dir, time.Second); name != "" {
 			flags, readOnly = fuse.Flags(req.Dir) // which mount -o remount may have changed
@@ -229,6 +228,9 @@ func (a *App) relay(ctx context.Context, req *atollv1.MountRequest, uncovered *f
 			return errors.Join(api.WithHint(fmt.Errorf("mount on %s: no such directory: %w", req.Dir, atoll.ErrNotExist), "mkdir -p "+req.Dir), conn.Close())
 		}
 		m, err = fuse.Relay(conn, req.Dir, fuse.Options{Name: req.Name, ReadOnly: readOnly, Flags: flags, RemoteUser: guest, Uncovered: uncovered})
+		if err == nil {
+			_ = c.Discover(ctx) // After an error, the connection asks again by itself.
+		}
 		return err
 	})
 	return m, err

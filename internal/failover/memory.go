@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// forgetAfter is how long a learned address is kept once the cluster has stopped reporting it.
+const forgetAfter = 10 * time.Minute
+
 // Cluster is what a client has learned about its cluster. It can be passed to another process.
 type Cluster struct {
 	ID      string    `json:"id,omitempty"`
@@ -22,6 +25,8 @@ type Memory struct {
 	current  Address
 	chosenAt time.Time // chosenAt is when current last answered a probe.
 	failed   Address   // failed is probed last.
+
+	missing map[Address]time.Time // missing has the time since when each learned address has not been reported.
 }
 
 // NewMemory returns a memory that begins with what is known, which may be nothing.
@@ -34,14 +39,25 @@ func (m *Memory) Cluster() (Cluster, time.Time) {
 	return m.cluster, m.learned
 }
 
-// learn keeps the old addresses behind the new ones, because a cluster does not report servers that are down.
-func (m *Memory) learn(id string, servers []Address) {
+// learn keeps the old addresses behind the new ones for a while, because a cluster reports neither servers that are
+// down nor revoked ones. It always keeps origin, which has made the report.
+func (m *Memory) learn(origin Address, id string, servers []Address) {
 	if !m.adopt(id) {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	servers = union(servers, m.cluster.Servers)
+	var kept []Address
+	missing := map[Address]time.Time{}
+	for _, a := range m.cluster.Servers {
+		since := cmp.Or(m.missing[a], time.Now())
+		if a == origin || slices.Contains(servers, a) {
+			kept = append(kept, a)
+		} else if time.Since(since) < forgetAfter {
+			kept, missing[a] = append(kept, a), since
+		}
+	}
+	servers, m.missing = union(servers, kept), missing
 	m.cluster.Servers, m.learned = servers[:min(len(servers), maxAddresses)], time.Now()
 }
 

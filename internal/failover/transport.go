@@ -67,7 +67,7 @@ func (t *Transport) Learn(origin Address, cluster string, servers []string) {
 	if len(servers) == 1 { // This would be only another name for origin.
 		servers = nil
 	}
-	t.o.Memory.learn(cluster, usable(origin, servers[:min(len(servers), maxAddresses)], t.o.TLS != nil))
+	t.o.Memory.learn(origin, cluster, usable(origin, servers[:min(len(servers), maxAddresses)], t.o.TLS != nil))
 }
 
 // Memory returns what the transport has learned.
@@ -82,10 +82,7 @@ func (t *Transport) CloseIdleConnections() {
 
 // RoundTrip implements http.RoundTripper. It tries each server at most once.
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
-	list := t.o.Memory.inOrder(t.o.Servers)
-	if t.o.Pinned != nil && t.o.Pinned(req) {
-		list = t.o.Servers
-	}
+	list := t.candidates(req)
 	switch {
 	case len(list) > 1:
 		return t.sendToAny(req.WithContext(req.Context()), list)
@@ -94,6 +91,14 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return resp, err
 	}
 	return t.send(req, list[0])
+}
+
+// candidates returns the servers that a request may go to.
+func (t *Transport) candidates(req *http.Request) []Address {
+	if t.o.Pinned != nil && t.o.Pinned(req) {
+		return t.o.Servers
+	}
+	return t.o.Memory.inOrder(t.o.Servers)
 }
 
 // sendToAny is RoundTrip for several servers. It replaces the request's body for each retry.

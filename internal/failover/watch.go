@@ -76,7 +76,7 @@ func (w *watch) run() {
 // shouldLeave reports whether the server stays unable to serve after another has shown that it can. So no request
 // ends because it is slow, or because the whole cluster is stalled.
 func (w *watch) shouldLeave() bool {
-	others := without(w.t.o.Memory.inOrder(w.t.o.Servers), w.server)
+	others := without(w.t.candidates(w.req), w.server)
 	if len(others) == 0 || w.t.recovers(w.life, w.server, headStart) {
 		w.hear()
 		return false

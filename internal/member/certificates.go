@@ -67,6 +67,7 @@ func (s *Membership) HeedRevoked(ctx context.Context) {
 	defer again.Stop()
 	for {
 		changed := s.cat.Changed()
+		s.reviewTokens()
 		now := revokedIn(s.cat.State())
 		if !maps.Equal(now.Members, known.Members) || !maps.Equal(now.Users, known.Users) {
 			s.home.Identity.Revoke(now)

@@ -89,6 +89,7 @@ type Membership struct {
 	fail        func(error)
 	wg          *sync.WaitGroup
 	log         *slog.Logger
+	tokens      tokenGrants
 
 	// The fields below are set during startup.
 	cat          *catalog.Catalog
@@ -103,6 +104,7 @@ func New(o Options) *Membership {
 	return &Membership{
 		cfg: o.Config, opts: o, home: o.DataDir, peerClients: o.Peers, office: newOffice(), session: o.Session, leads: o.Leads,
 		note: o.Note, fail: o.Fail, wg: o.Group, log: o.Log, stopPolling: func() {}, stopFallback: func() {},
+		tokens: tokenGrants{by: map[string]tokenGrant{}},
 	}
 }
 

@@ -60,6 +60,10 @@ func TestRevokeServer(t *testing.T) {
 		return err
 	}
 	eventually(t, "its token counts at another server", func() bool { return withItsToken() == nil })
+	grant := first.membership.PeerGrant(gate.home.Token)
+	if grant == nil || grant.Attachments.Err() != nil {
+		t.Fatal("its token has no live grant")
+	}
 	end := time.Now()
 	key := first.logins.Keys.Issue(catalog.Medium{}, end)
 	if err := revoke(gate.home.ID()); err != nil {
@@ -68,6 +72,7 @@ func TestRevokeServer(t *testing.T) {
 	if err := withItsToken(); !errors.Is(err, atoll.ErrDenied) {
 		t.Errorf("its token: %v", err)
 	}
+	eventually(t, "its token's grant ends", func() bool { return grant.Login.Err() != nil && grant.Attachments.Err() != nil })
 	_ = open.SetReadDeadline(time.Now().Add(patience))
 	if _, err := io.ReadAll(open); errors.Is(err, io.EOF) || err != nil && isTimeout(err) {
 		t.Errorf("its connection: %v", err)

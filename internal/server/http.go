@@ -19,7 +19,7 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 	b := s.control
 	o := api.Options{Backend: b, Token: s.home.Token, Log: s.log, Mounts: s.routes, Console: web.Handler(),
 		Metrics: health.MetricsHandler(s.reg, s.cfg.PrivateMetrics)}
-	o.Cluster, o.IsPeerToken, o.Fencing = s.cluster.ID.String(), s.membership.IsPeerToken, s.allFence
+	o.Cluster, o.PeerGrant, o.Fencing = s.cluster.ID.String(), s.membership.PeerGrant, s.allFence
 	if s.opts.Faults {
 		o.Demo = b
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/cli"
 	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/failover"
 )
 
 // curveConf is where Curve's tools look for their configuration.
@@ -150,15 +151,39 @@ func (a *App) curveConf(path string) (conf string, remove func(), err error) {
 	if addr == "" {
 		addr = "unix:" + api.DefaultSocket()
 	}
+	text, err := confText(addr, a.CAFile)
+	if err != nil {
+		return "", none, err
+	}
 	f, err := os.CreateTemp("", "atoll-curve-")
 	if err != nil {
 		return "", none, fmt.Errorf("make a configuration: %w", err)
 	}
 	remove = func() { _ = os.Remove(f.Name()) }
-	if _, err = fmt.Fprintf(f, "mds.listen.addr=%s\n", addr); err == nil {
+	if _, err = f.WriteString(text); err == nil {
 		err = f.Close()
 	}
 	return f.Name(), remove, err
+}
+
+// confText returns a configuration for the value of --server. In a list, addresses beyond loopback use TLS.
+func confText(addr, caFile string) (string, error) {
+	if failover.IsList(addr) {
+		servers, err := failover.ParseList(addr, caFile != "")
+		if err != nil {
+			return "", err
+		}
+		var urls []string
+		for _, s := range servers {
+			urls = append(urls, s.String())
+		}
+		addr = strings.Join(urls, ",")
+	}
+	text := "mds.listen.addr=" + addr + "\n"
+	if caFile != "" && strings.Contains(addr, "https://") {
+		text += "atoll.caFile=" + caFile + "\n"
+	}
+	return text, nil
 }
 
 // curveParse reads a command line. verb is nil after help was printed.
