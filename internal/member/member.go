@@ -428,6 +428,11 @@ func (c *Config) names() []string {
 	return hosts
 }
 
+// requiredNames are those of names for which a certificate is renewed early.
+func (c *Config) requiredNames() []string {
+	return slices.DeleteFunc(c.names(), func(h string) bool { return h != c.RedisHost && !slices.Contains(c.SharedNames, h) })
+}
+
 // peerURL is where this server's etcd member listens for its peers.
 func peerURL(cfg *Config) string { return "https://" + cfg.Reach(listen.PortAfter(cfg.Listen, 2)) }
 
