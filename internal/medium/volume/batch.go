@@ -71,7 +71,9 @@ func (v *Volume) batchable(list []Run) (parts []pageRange, bytes int64) {
 			return nil, 0
 		}
 	}
-	if !v.TakesRuns() || !segment.Fits(len(list), int(bytes/atoll.BlockSize)) {
+	blocks := int(bytes / atoll.BlockSize)
+	smallest := cmp.Or(v.store.Info().Policy.Segment, int(atoll.SegmentFor(0)))
+	if !v.TakesRuns() || !segment.Fits(len(list), blocks) || blocks > smallest/2 {
 		return nil, 0
 	}
 	return parts, bytes

@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -57,7 +58,7 @@ func (v *Volume) gatherAhead(ctx context.Context, p pageNo, dst []byte, locs []a
 }
 
 // gather is readLog for pages anywhere in the log, and skips those whose location is 0. If it is not done, a block
-// has moved or is damaged, and the caller reads run by run to find out which.
+// has moved, is damaged or is unreachable, and the caller reads run by run, which also reloads a stale manifest.
 func (v *Volume) gather(ctx context.Context, p pageNo, dst []byte, locs []atoll.Location) (done bool, err error) {
 	if !slices.ContainsFunc(locs, func(loc atoll.Location) bool { return loc != 0 }) {
 		return true, nil
@@ -66,9 +67,9 @@ func (v *Volume) gather(ctx context.Context, p pageNo, dst []byte, locs []atoll.
 	defer v.sums.Put(sums)
 	extents, err := v.gatherer.Gather(ctx, locs, dst, sums[:len(locs)])
 	if err != nil {
-		return !moved(err), err
+		return !moved(err) && !errors.Is(err, atoll.ErrUnavailable), err
 	}
-	pages := 0
+	pages, scattered := 0, fragmented(extents, len(locs))
 	for i, loc := range locs {
 		if loc == 0 {
 			continue
@@ -76,12 +77,12 @@ func (v *Volume) gather(ctx context.Context, p pageNo, dst []byte, locs []atoll.
 		if checkBits(sums[i], v.pages.owner(loc), uint64(p)+uint64(i)) != loc.Check() {
 			return false, nil
 		}
-		if pages++; len(locs) < aheadBig {
+		if pages++; len(locs) < aheadBig || scattered {
 			v.cache.add(v.key(loc), dst[i*atoll.BlockSize:][:atoll.BlockSize], false)
 		}
 	}
 	v.stats.blocksRead.Add(int64(pages))
-	if len(locs) >= scanPages && fragmented(extents, len(locs)) && v.reorderable() {
+	if len(locs) >= scanPages && scattered && v.reorderable() {
 		v.scans.note(p, pages)
 	}
 	return true, nil

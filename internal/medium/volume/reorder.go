@@ -51,9 +51,9 @@ func (v *Volume) Reorder(ctx context.Context, leaves []uint32, limit int64) (don
 		err = v.runPass(ctx, m.Medium, p)
 	}
 	if err != nil {
-		err = fmt.Errorf("reorder volume %v: %w", v.id, err)
+		return 0, p.bytes, fmt.Errorf("reorder volume %v: %w", v.id, err)
 	}
-	return p.leaves, p.bytes, err
+	return p.leaves, p.bytes, nil
 }
 
 func (v *Volume) reorderable() bool {
