@@ -262,6 +262,7 @@ func (f *foreign) remap(ctx context.Context, k *known, o atoll.Ordinal, ref Ref)
 	if err != nil {
 		return nil, err
 	}
+	r = shareRemap(ref, r)
 	k.remaps.Store(o, r)
 	return r, nil
 }
