@@ -381,7 +381,7 @@ func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 			return nil, toConnect(err)
 		}
 		resp, err := next(ctx, req)
-		if err == nil && (!who.Root || who.Grant != nil) {
+		if err == nil {
 			err = i.rights.Conceal(ctx, who, resp.Any())
 		}
 		if err != nil {

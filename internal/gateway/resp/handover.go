@@ -64,8 +64,7 @@ func (s *Server) pins(d *db.DB) bool {
 	return s.l.jobs.holds(d)
 }
 
-// pins reports whether the client watches keys of a database, is in a long command that may use it, or has
-// found it through a Sentinel, in which case a move closes the connection.
+// pins reports whether the client watches keys of a database, or is in a long command that may use it.
 // A Sentinel client pins its database too, because go-redis repeats the commands under way when a master moves.
 func (c *conn) pins(d *db.DB) bool {
 	if c.master != "" {
@@ -76,7 +75,7 @@ func (c *conn) pins(d *db.DB) bool {
 	if c.away && c.last == "sync" || slices.ContainsFunc(c.watched, func(w watch) bool { return w.db == d }) {
 		return true
 	}
-	if c.master == "" && c.long.going == nil && c.long.coming == nil && !(c.away && (c.long.came != nil || c.last == "migrate")) {
+	if c.long.going == nil && c.long.coming == nil && !(c.away && (c.long.came != nil || c.last == "migrate")) {
 		return false
 	}
 	o := c.l.s.known(c.user, c.dbName)
