@@ -82,7 +82,7 @@ type FileMounts interface {
 	ListFileMounts(ctx context.Context, r *atollv1.ListMountsRequest) (*atollv1.ListMountsResponse, error)
 }
 
-// Rights say who may do what. Conceal is asked only for callers that are not root.
+// Rights say who may do what.
 type Rights interface {
 	// Login tells who shows a name and a password. ErrDenied if they are wrong.
 	Login(ctx context.Context, name, password string) (Caller, error)
@@ -92,6 +92,6 @@ type Rights interface {
 	// Authorize is ErrDenied for a request that a caller may not make. It gives a
 	// request that leaves the owner out the caller's name.
 	Authorize(ctx context.Context, who Caller, request any) error
-	// Conceal takes out of an answer what its caller may not see.
+	// Conceal takes out of an answer what its caller may not see, and fits addresses to the caller.
 	Conceal(ctx context.Context, who Caller, response any) error
 }

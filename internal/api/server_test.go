@@ -25,6 +25,8 @@ func (*fakeBackend) Noted(context.Context, Call) {}
 
 func (*fakeBackend) Authorize(context.Context, Caller, any) error { return nil }
 
+func (*fakeBackend) Conceal(context.Context, Caller, any) error { return nil }
+
 func (f *fakeBackend) Healthy() error { return nil }
 
 func (f *fakeBackend) GetEntry(ctx context.Context, r *atollv1.GetEntryRequest) (*atollv1.Entry, error) {
@@ -199,8 +201,10 @@ func (*loginBackend) Authorize(_ context.Context, who Caller, request any) error
 	return fmt.Errorf("not %s's: %w", who.Name, atoll.ErrDenied)
 }
 
-func (*loginBackend) Conceal(_ context.Context, _ Caller, response any) error {
-	response.(*atollv1.Entry).Owner = "seen"
+func (*loginBackend) Conceal(_ context.Context, who Caller, response any) error {
+	if !who.Root {
+		response.(*atollv1.Entry).Owner = "seen"
+	}
 	return nil
 }
 

@@ -8,3 +8,5 @@ import (
 
 // Authorize lets every call through.
 func (*fakeServer) Authorize(context.Context, api.Caller, any) error { return nil }
+
+func (*fakeServer) Conceal(context.Context, api.Caller, any) error { return nil }
