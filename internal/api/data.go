@@ -1,12 +1,15 @@
 package api
 
 import (
+	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"net"
 	"net/url"
 	"strings"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/failover"
 )
 
@@ -67,3 +70,22 @@ func localize(origin failover.Address, msg any) {
 // TLS returns the configuration for https, which fits the cluster's nbds, too; nil
 // if there is none.
 func (c *Client) TLS() *tls.Config { return c.tls }
+
+// TLSFor returns the configuration for a volume's URL. A client on a Unix socket needs no CA file
+// to reach the primary on another host, because it can trust its server to name the CA.
+func (c *Client) TLSFor(ctx context.Context, uri string) *tls.Config {
+	if c.tls != nil || !strings.HasPrefix(uri, "nbds:") || len(c.servers) != 1 || c.servers[0].Socket == "" {
+		return c.tls
+	}
+	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	defer cancel()
+	list, err := c.Members.ListCertificates(ctx, &atollv1.ListCertificatesRequest{})
+	if err != nil {
+		return nil // The handshake then reports an unknown authority.
+	}
+	roots := x509.NewCertPool()
+	for _, authority := range list.Authorities {
+		roots.AppendCertsFromPEM([]byte(authority.Certificate))
+	}
+	return &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
+}

@@ -302,7 +302,7 @@ func OpenVolume(ctx context.Context, c *api.Client, v *atollv1.Volume, conns int
 	err := error(nil)
 	for _, u := range v.Urls {
 		var d *transfer.NBD
-		if d, err = transfer.OpenNBD(ctx, u, conns, c.TLS()); err == nil {
+		if d, err = transfer.OpenNBD(ctx, u, conns, c.TLSFor(ctx, u)); err == nil {
 			return d, nil
 		}
 	}
