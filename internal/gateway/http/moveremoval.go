@@ -53,7 +53,9 @@ func (m *moveRemoval) remove(p place) error {
 	if p.attr.IsDir() {
 		return m.removeDir(p)
 	}
-	if err := m.q.c.Unlink(p.dir, p.name); err != nil || p.attr.Nlink <= 1 {
+	if err := m.q.c.UnlinkUnchanged(p.dir, p.name, &p.attr); errors.Is(err, fs.ErrStale) {
+		return errSourceChanged // A mount has changed it while the removal waited for its lease.
+	} else if err != nil || p.attr.Nlink <= 1 {
 		return err
 	}
 	if after, err := m.q.c.Attr(ino); err == nil && after.Mtime == p.attr.Mtime && after.Size == p.attr.Size {

@@ -511,10 +511,16 @@ func (f *FS) lockEntry(parent uint64, name string) (dir, in *inode, e entry, err
 // Unlink takes a name from a file; without any it is deleted when nobody holds it, or kept
 // in the trash.
 func (c *Client) Unlink(parent uint64, name string) error {
+	return c.UnlinkUnchanged(parent, name, nil)
+}
+
+// UnlinkUnchanged is Unlink, but returns ErrStale if the name has another inode, size or
+// modification time than in seen, which may be nil.
+func (c *Client) UnlinkUnchanged(parent uint64, name string, seen *Attr) error {
 	if err := c.f.bury(parent, name); err != nil {
 		return err
 	}
-	return c.remove(parent, name, false)
+	return c.remove(parent, name, false, seen)
 }
 
 // Rmdir removes an empty directory.
@@ -528,10 +534,10 @@ func (c *Client) Rmdir(parent uint64, name string) error {
 	if kept, err := c.buryDir(parent, name); kept || err != nil {
 		return err
 	}
-	return c.remove(parent, name, true)
+	return c.remove(parent, name, true, nil)
 }
 
-func (c *Client) remove(parent uint64, name string, wantDir bool) error {
+func (c *Client) remove(parent uint64, name string, wantDir bool, seen *Attr) error {
 	defer c.f.did(opRemove, time.Now())
 	defer c.settle()
 	f := c.f
@@ -550,6 +556,8 @@ func (c *Client) remove(parent uint64, name string, wantDir bool) error {
 	b := f.index.batch()
 	switch err = cmp.Or(f.forbid(dir, anyFlag), f.forbid(in, anyFlag)); {
 	case err != nil:
+	case seen != nil && (in.ino != seen.Ino || in.size != seen.Size || in.rec.mtime != seen.Mtime):
+		err = ErrStale
 	case wantDir && !in.isDir():
 		err = ErrNotDir
 	case !wantDir && in.isDir():
