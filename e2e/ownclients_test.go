@@ -71,7 +71,7 @@ func testOwnClients(t *testing.T, hang bool) {
 	}
 	takeTurn(t, clients, 1)
 	if hang {
-		own.signal(syscall.SIGSTOP)
+		own.freeze()
 	} else {
 		own.kill()
 	}
@@ -83,6 +83,20 @@ func testOwnClients(t *testing.T, hang bool) {
 		takeTurn(t, clients, 4)
 	}
 	allWork(t, "in the end", program)
+}
+
+// freeze returns once SIGSTOP has reached all threads. Until then the server can acknowledge a write.
+func (s *server) freeze() {
+	s.signal(syscall.SIGSTOP)
+	eventually(s.t, "all threads have stopped", func() bool {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", s.cmd.Process.Pid))
+		for _, path := range threads {
+			if stat, _ := os.ReadFile(path); !bytes.Contains(stat, []byte(") T ")) {
+				return false
+			}
+		}
+		return len(threads) > 0
+	})
 }
 
 // A user's client also learns the servers of release 0.2.0.
