@@ -9,7 +9,7 @@ import (
 
 // Without faults, primaries follow the roaming clients around a cluster, and these see no error.
 func TestRoaming(t *testing.T) {
-	tiertest.Long(t)
+	tiertest.Extended(t)
 	if !inWorld(t) {
 		return
 	}
