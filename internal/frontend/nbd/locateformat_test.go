@@ -14,9 +14,9 @@ import (
 	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
-// goldenExchange returns a request and its answer.
-func goldenExchange(t testing.TB) []byte {
-	text, err := os.ReadFile("testdata/v1.locate")
+// goldenExchange returns a request of a protocol and its answer.
+func goldenExchange(t testing.TB, protocol string) []byte {
+	text, err := os.ReadFile("testdata/v1." + protocol)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func goldenExchange(t testing.TB) []byte {
 }
 
 func TestLocateGolden(t *testing.T) {
-	in := bytes.NewReader(goldenExchange(t))
+	in := bytes.NewReader(goldenExchange(t, "locate"))
 	r, err := readLocateRequest(in)
 	if err != nil || r != (export.LocateRequest{Volume: 1, Attachment: atoll.UUID{2}, Generation: 3, Off: 4096, Pages: 3}) {
 		t.Fatalf("request %+v, %v", r, err)
@@ -46,7 +46,7 @@ func TestLocateGolden(t *testing.T) {
 }
 
 func FuzzLocate(f *testing.F) {
-	f.Add(goldenExchange(f))
+	f.Add(goldenExchange(f, "locate"))
 	f.Fuzz(func(t *testing.T, p []byte) {
 		in := bytes.NewReader(p)
 		r, err := readLocateRequest(in)

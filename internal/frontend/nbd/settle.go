@@ -39,6 +39,11 @@ type settleRequest struct {
 	RelayFor atoll.MediumID
 }
 
+func readSettleRequest(in io.Reader) (r settleRequest, err error) {
+	err = binary.Read(in, binary.BigEndian, &r)
+	return r, err
+}
+
 // gatewayState is a gateway's reply.
 type gatewayState byte
 
@@ -80,8 +85,14 @@ func (r settleRequest) send(ctx context.Context, to *route.Remote) gatewayState 
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })()
+	return r.exchange(conn)
+}
+
+// exchange sends the request and reads its reply.
+func (r settleRequest) exchange(conn io.ReadWriter) gatewayState {
 	var reply [1]byte
-	if err = binary.Write(conn, binary.BigEndian, r); err == nil {
+	err := binary.Write(conn, binary.BigEndian, r)
+	if err == nil {
 		_, err = io.ReadFull(conn, reply[:])
 	}
 	if err != nil || gatewayState(reply[0]) > gatewayBusy {
@@ -96,8 +107,7 @@ func (fs *followers) serveSettle(ctx context.Context, conn net.Conn) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })()
-	var r settleRequest
-	if binary.Read(conn, binary.BigEndian, &r) == nil {
+	if r, err := readSettleRequest(conn); err == nil {
 		_, _ = conn.Write([]byte{byte(fs.answerSettle(ctx, r))}) // The other server asks again without a reply.
 	}
 }
