@@ -20,6 +20,10 @@ const (
 	// maxQueueWait is when a write stops waiting for a slow batch. The device must get it soon, to order it before
 	// what its client sends over a new connection.
 	maxQueueWait = 10 * time.Millisecond
+	// A client with a deep queue answers a batch's replies with a burst of writes. A batch costs about as much as
+	// twenty writes in it, so the next one waits for the burst to end: until it is whole, or for a pause of burstGap.
+	minBurst = 4
+	burstGap = 100 * time.Microsecond
 )
 
 // BlockWrite is a write of all of Buf at Off. Both are aligned to blocks.
@@ -63,7 +67,8 @@ type writeQueue struct {
 	requests []*request
 	bytes    int
 	running  int  // This many batches are at the device or being answered.
-	starting bool // A worker is on its way to its first take.
+	starting bool // A worker is on its way to take a batch.
+	depth    int  // The client had this many requests in flight when the last batch ended.
 	timed    bool // A timer will call startOverdue.
 }
 
@@ -108,14 +113,16 @@ func (c *conn) startOverdue() {
 func (q *writeQueue) take(last []*request) []*request {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(last) == 0 {
-		q.starting = false
-	} else {
-		q.running--
+	if len(last) > 0 {
+		if q.running--; q.starting {
+			return nil
+		}
 	}
-	if !q.due() {
+	if q.starting = q.due(); !q.starting {
 		return nil
 	}
+	q.awaitBurst(pause)
+	q.starting = false
 	next := append(last[:0], q.requests[:min(len(q.requests), maxBatchWrites)]...)
 	q.requests = slices.Delete(q.requests, 0, len(next))
 	for _, r := range next {
@@ -123,6 +130,23 @@ func (q *writeQueue) take(last []*request) []*request {
 	}
 	q.running++
 	return next
+}
+
+// awaitBurst waits while the client's burst goes on. It unlocks q.mu meanwhile.
+func (q *writeQueue) awaitBurst(pause func(time.Duration)) {
+	for seen := 0; q.depth >= minBurst && seen < len(q.requests) && len(q.requests) < min(q.depth, maxBatchWrites); {
+		seen = len(q.requests)
+		q.mu.Unlock()
+		pause(burstGap)
+		q.mu.Lock()
+	}
+}
+
+// noteDepth records how many requests the client has in flight.
+func (q *writeQueue) noteDepth(n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.depth = n
 }
 
 // batches reports whether r goes into a batch.
@@ -141,6 +165,7 @@ func (c *conn) runBatches() {
 			writes = append(writes, BlockWrite{r.bufs[0], int64(r.off)})
 		}
 		if done, err := c.opened.(Batcher).WriteBatch(c.ctx, writes); done || err != nil {
+			c.writes.noteDepth(int(c.inFlight.Load()))
 			c.finishBatch(batch, err)
 			continue
 		}

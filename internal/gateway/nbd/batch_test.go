@@ -93,3 +93,29 @@ func writeAndCompare(t *testing.T, c *Client, i, size int, want error) {
 		t.Errorf("piece %d begins with %d: %v", i, got[0], err)
 	}
 }
+
+func TestAwaitBurst(t *testing.T) {
+	for name, test := range map[string]struct {
+		depth    int
+		arrivals []int // This many writes arrive in each pause.
+		pauses   int
+	}{
+		"shallow queue":      {depth: minBurst - 1, arrivals: []int{1}, pauses: 0},
+		"the burst is whole": {depth: 8, arrivals: []int{3, 4, 1}, pauses: 2},
+		"the client stops":   {depth: 8, arrivals: []int{3, 0, 4}, pauses: 2},
+		"the batch is full":  {depth: 128, arrivals: []int{20, 20, 20}, pauses: 2},
+	} {
+		q, pauses := writeQueue{requests: make([]*request, 1), depth: test.depth}, 0
+		q.mu.Lock()
+		q.awaitBurst(func(time.Duration) {
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			q.requests = append(q.requests, make([]*request, test.arrivals[pauses])...)
+			pauses++
+		})
+		q.mu.Unlock()
+		if pauses != test.pauses {
+			t.Errorf("%s: %d pauses, want %d", name, pauses, test.pauses)
+		}
+	}
+}
