@@ -26,6 +26,10 @@ const (
 	stalledAfter = 50 * time.Millisecond
 	// maxTurnWait is how long a flow can be refused.
 	maxTurnWait = 250 * time.Millisecond
+	// A light flow has fallen behind if it writes again within behindGap of a slow write.
+	behindGap = time.Millisecond
+	// maxPause is how long the heavy flows can pause for it.
+	maxPause = 20 * time.Millisecond
 )
 
 // Load is an amount of writing.
@@ -35,8 +39,8 @@ func (l Load) cost() int { return l.Blocks + writeCost*l.Writes }
 
 // Fair keeps the queues short that light writers share with heavy ones: connections, commit rounds, disks and
 // processors. While a light flow is at work, the heavy flows take turns within one window of work in flight, which
-// follows the light flows' latency. Otherwise it holds nothing back. It has no goroutine and no timer, and its zero value
-// is ready. Times are on any clock that all of its flows share.
+// follows the light flows' latency. If a light flow falls behind all the same, they pause, for half of the time at most.
+// Otherwise it holds nothing back. Its zero value is ready. Times are on any clock that all of its flows share.
 type Fair struct {
 	until atomic.Int64 // The window applies until this time.
 
@@ -44,6 +48,9 @@ type Fair struct {
 	window  int
 	used    int
 	waiting []*Flow
+
+	paused    bool          // No turns are given, until a timer clears this.
+	nextPause time.Duration // No pause begins before this time.
 }
 
 // Flow is one writer's use of a Fair. One goroutine at a time may call its methods.
@@ -55,6 +62,7 @@ type Flow struct {
 	lightUntil time.Duration // This is lightFor after its last light write.
 	progress   time.Duration // The flow last finished a write, or had none in flight, at this time.
 	fastest    time.Duration // fastest estimates its latency without queues.
+	slow       time.Duration // Its last light write took this long behind heavy ones, or it is 0.
 	known      bool          // The Fair may count or queue the flow.
 
 	// Fair.mu guards the rest.
@@ -87,7 +95,10 @@ func (l *Flow) Ask(now time.Duration, inFlight, queued Load) (blocks int) {
 		}
 	}
 	f := l.fair
-	if l.light(now) || !f.active(now) {
+	if lastDone := l.lightUntil - lightFor; l.slow > 0 && now-lastDone < behindGap {
+		f.pause(now, l.slow*3/2) // What is in flight takes the first two thirds.
+	}
+	if l.slow = 0; l.light(now) || !f.active(now) {
 		return math.MaxInt
 	}
 	f.mu.Lock()
@@ -145,11 +156,30 @@ func (l *Flow) Done(now, took time.Duration) {
 	switch {
 	case took > max(l.fastest+l.fastest/4, queueDelay) && f.used > 0:
 		f.window -= f.window / 4
-	case len(f.waiting) > 0:
+		l.slow = took
+	case len(f.waiting) > 0 && !f.paused:
 		f.window += f.window / 16
 	}
 	f.window = min(max(f.window, minWindow), maxWindow)
 	f.until.Store(int64(l.lightUntil))
+}
+
+// pause gives no turns for a while, unless the last pause was too recent. The window alone cannot let a light flow catch
+// up, because a single heavy batch may take longer than the light flow has for a write.
+func (f *Fair) pause(now, length time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.paused || now < f.nextPause {
+		return
+	}
+	length = min(length, maxPause)
+	f.paused, f.nextPause = true, now+2*length
+	time.AfterFunc(length, func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.paused = false
+		f.grant(now+length, nil)
+	})
 }
 
 // count updates the flow's part of the window. A flow that a slow node holds up must not hold up the others.
@@ -164,7 +194,7 @@ func (l *Flow) count(now time.Duration, inFlight Load) {
 
 // grant gives turns in the order of arrival. The caller's own flow needs no waking.
 func (f *Fair) grant(now time.Duration, caller *Flow) {
-	for len(f.waiting) > 0 {
+	for len(f.waiting) > 0 && !f.paused {
 		l := f.waiting[0]
 		if f.used >= f.window && f.active(now) && now-l.since < maxTurnWait {
 			return

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -100,4 +101,39 @@ func TestFairWindowFollowsLatency(t *testing.T) {
 			t.Errorf("at %v the window is %d, want %d", step.took, c.window, step.window)
 		}
 	}
+}
+
+func TestFairPausesForAFlowThatIsBehind(t *testing.T) {
+	const slow = 8 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		c := contended(t)
+		write := func(gap time.Duration) { // The light flow writes again so long after a slow write.
+			c.light.Done(c.now, slow)
+			c.now += gap
+			c.light.Ask(c.now, Load{}, Load{1, 1})
+		}
+		write(0)
+		c.heavy[0].Report(c.now, Load{}, false)
+		if c.light.Done(c.now, time.Millisecond); c.window != minWindow {
+			t.Errorf("the window has grown to %d without load", c.window)
+		}
+		if len(c.woken) > 0 {
+			t.Fatalf("flows %v were woken during the pause", c.woken)
+		}
+		time.Sleep(2 * slow)
+		synctest.Wait()
+		if c.now += 2 * slow; !slices.Equal(c.woken, []int{1}) || !c.send(1) {
+			t.Fatalf("flows %v were woken after the pause, want flow 1 to pass", c.woken)
+		}
+		if write(0); c.paused {
+			t.Error("a pause follows the last one too soon")
+		}
+		c.now += 2 * slow
+		if write(behindGap); c.paused {
+			t.Error("the heavy flows pause for a flow that keeps up")
+		}
+		if write(0); !c.paused {
+			t.Error("the heavy flows never pause again")
+		}
+	})
 }

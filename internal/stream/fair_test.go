@@ -63,3 +63,46 @@ func TestLightWriterBesideHeavyOnes(t *testing.T) {
 		}
 	})
 }
+
+// A heavy writer's single batch takes longer than the light one has for a write. All times are virtual.
+func TestLightWriterCatchesUp(t *testing.T) {
+	const interval, writes = 5 * time.Millisecond, 80
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 1)
+		var heavyBatches atomic.Int64
+		c.nodes[1].perBlock = 30 * time.Microsecond
+		open := func() *Writer {
+			w := c.writer(func(o *WriterOptions) { o.Policy.Replicas, o.Policy.Segment = 1, 4096 })
+			t.Cleanup(func() { _ = w.Close(context.Background()) })
+			return w
+		}
+		light, heavy := open(), open()
+		var stop atomic.Bool
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer stop.Store(true)
+		for range 4 {
+			wg.Go(func() {
+				for e := new(Entry); !stop.Load(); heavyBatches.Add(1) {
+					payload(e, 1, 256)
+					if err := heavy.Append(context.Background(), e); err != nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		begun := time.Now()
+		for i := range writes {
+			time.Sleep(time.Until(begun.Add(time.Duration(i) * interval)))
+			mustAppend(t, light, 1, 1)
+		}
+		took := time.Since(begun)
+		if took > writes*interval*21/20 {
+			t.Errorf("the light writes took %v, want %v", took, writes*interval)
+		}
+		if busy := time.Duration(heavyBatches.Load()) * 256 * c.nodes[1].perBlock; busy < took*2/3 {
+			t.Errorf("the heavy writer had the disk for %v of %v", busy, took)
+		}
+	})
+}

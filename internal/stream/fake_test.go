@@ -37,6 +37,7 @@ type fakeSegment struct {
 type fakeNode struct {
 	wire.Node // what is not needed panics
 	id        atoll.NodeID
+	perBlock  time.Duration // An append takes this long for each block.
 	queue     chan *wire.Append
 	queued    atomic.Int32  // appends not done
 	turn      chan struct{} // of whoever carries one out
@@ -138,6 +139,7 @@ func (n *fakeNode) run() {
 // carryOut does one append. The caller has the turn.
 func (n *fakeNode) carryOut(a *wire.Append) {
 	vec := a.Vec
+	time.Sleep(time.Duration(vec.Size()/atoll.BlockSize) * n.perBlock)
 	a.Err = n.enter(context.Background(), "append")
 	if a.Err == nil {
 		a.Err = n.put(a.Seg, a.Epoch, a.Offset, bytes.Join(vec.Slices(), nil), false)
