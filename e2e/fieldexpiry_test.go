@@ -25,7 +25,7 @@ func (s *server) refusesFormatLevel() {
 }
 
 // No field expires while a released server runs, whichever server is the primary. So the released program can still
-// read what this one has written. After the last upgrade fields do expire.
+// read what this one has written. Once the upgrade is finalized, fields do expire.
 func TestFieldExpiryAcrossReleases(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
@@ -48,7 +48,7 @@ func TestFieldExpiryAcrossReleases(t *testing.T) {
 	}
 	const expire, refusal = "HEXPIREAT h 9999999999 FIELDS 1 a", "ERR hash fields can expire only when all servers are upgraded"
 	first := join(released, "controller,node,gateway")
-	second := join(released, "node,gateway") // A node holds the level down even while its lease has lapsed.
+	second := join(released, "node,gateway")
 	restart(first, atollPath)
 	want(first, "HMSET h a 1", "OK") // The write makes this server the primary.
 	want(first, expire, refusal)
@@ -64,6 +64,8 @@ func TestFieldExpiryAcrossReleases(t *testing.T) {
 	want(second, expire, refusal)
 
 	restart(first, atollPath)
+	want(second, expire, refusal)
+	first.finalize()
 	want(second, expire, "1")
 	want(first, "HEXPIRETIME h FIELDS 1 a", "9999999999")
 	first.atoll("db", "check", "db0")

@@ -173,7 +173,7 @@ func (s *stored) verify(when string) {
 
 // A data directory that the released program left by SIGKILL opens whole, with
 // every kind of medium, versions, clones, erasure coding, the trash and users.
-// Once the format level has risen, the released program refuses it and does no harm.
+// The released program opens it again until the upgrade is finalized; then it refuses and does no harm.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
 	need(t, "redis-cli", "git")
@@ -214,15 +214,26 @@ func testReleasedData(t *testing.T, released string) {
 	s.start()
 	s.verify("after a crash of this program")
 
-	eventually(t, "the format level rises", func() bool { return s.redis("HSETEX timed EXAT 9999999999 FIELDS 1 f v") == "1" })
+	s.change(3)
+	s.kill()
+	s.program = released
+	s.start()
+	s.verify("after going back")
+	s.change(4)
+	s.stop()
+	s.program = atollPath
+	s.start()
+
+	s.finalize()
+	if got := s.redis("HSETEX timed EXAT 9999999999 FIELDS 1 f v"); got != "1" {
+		t.Fatalf("HSETEX: %s", got)
+	}
 	s.replies["HEXPIRETIME timed FIELDS 1 f"] = "9999999999"
 	s.atoll("remote", "add", "vault", tempDir(t), "--unencrypted")
-	eventually(t, "the format level allows rules", func() bool {
-		return s.try("remote", "rule", "set", "later", "vault", "later", "--keep", "daily=1").code == 0
-	})
+	s.atoll("remote", "rule", "set", "later", "vault", "later", "--keep", "daily=1")
 
 	s.program = released // The released commands run against the current server.
-	s.change(3)
+	s.change(5)
 	s.kill()
 	s.refusesFormatLevel()
 	s.program = atollPath

@@ -309,11 +309,46 @@ func routes(t *testing.T, s *server) map[string]string {
 	return answers
 }
 
-// A cluster of the released program is upgraded one server at a time, while clients
-// at every server write to a volume, a file system and a database. In each mixed
-// state both releases are the primary once, and each server is the primary when it
-// stops. No acknowledged write is lost, users keep their permissions, and the HTTP
-// routes answer as before.
+// finalize finalizes an upgrade that is due.
+func (s *server) finalize() {
+	s.t.Helper()
+	eventually(s.t, "status says that the upgrade is due", func() bool { return strings.Contains(s.try("status", "-o", "json").out, "finalize-due") })
+	if out := s.atoll("cluster", "finalize"); !strings.Contains(out, "format level raised") {
+		s.t.Fatalf("finalize: %s", out)
+	}
+}
+
+// restart gives one server another program, and waits for the cluster's health.
+func (u *upgrade) restart(server int, program string) {
+	u.t.Helper()
+	s := u.all[server]
+	s.stop()
+	s.program = program
+	s.start()
+	u.healthy(s, upgradeServers)
+}
+
+// refusesRule checks that a rule is refused with the advice.
+func (u *upgrade) refusesRule(store, advice string) {
+	u.t.Helper()
+	if r := u.addRule(store); !strings.Contains(strings.Join(strings.Fields(r.err), " "), advice) {
+		u.t.Errorf("a rule before the upgrade is finalized: exit code %d: %s", r.code, r.err)
+	}
+}
+
+// checkMedia checks each medium with the program that its server runs.
+func (u *upgrade) checkMedia() {
+	u.t.Helper()
+	u.all[0].atoll("volume", "check", upgradeVolume, "--read")
+	u.all[1].atoll("fs", "check", upgradeFiles)
+	u.all[2].atoll("db", "check", upgradeDatabase)
+}
+
+// A cluster of the released program is upgraded one server at a time, taken back, upgraded
+// again and finalized, while clients at every server write to a volume, a file system and a
+// database. In each mixed state of the first upgrade both releases are the primary once, and
+// each server is the primary when it stops. No acknowledged write is lost, users keep their
+// permissions, and the HTTP routes answer as before.
 func TestRollingUpgrade(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
@@ -340,20 +375,42 @@ func testRollingUpgrade(t *testing.T, released string) {
 
 	u.serveFrom(0)
 	before, store := routes(t, u.all[0]), tempDir(t)
-	for i, s := range u.all {
-		s.stop()
-		s.program = atollPath
-		s.start()
-		u.healthy(s, upgradeServers)
+	for i := range u.all {
+		u.restart(i, atollPath)
 		u.serveFrom(i)
 		if i+1 < upgradeServers {
 			u.serveFrom(i + 1)
-			if r := u.addRule(store); !strings.Contains(r.err, "format level") {
-				t.Errorf("a rule beside a released server: exit code %d: %s", r.code, r.err)
-			}
+			u.refusesRule(store, fmt.Sprintf("upgrade host%d (", i+2))
 		}
 	}
-	eventually(t, "the upgraded cluster takes a rule", func() bool { return u.addRule(store).code == 0 })
+	u.refusesRule(store, "all servers are upgraded")
+
+	for i := range u.all {
+		u.restart(i, released)
+		u.progress()
+		if i == 0 { // The server's record must not speak of the release that it has left.
+			u.all[0].stop()
+			eventually(t, "finalize names the stopped server", func() bool {
+				r := u.all[1].try("cluster", "finalize")
+				if r.code == 0 {
+					t.Fatalf("finalize while an older server is stopped: %s", r.out)
+				}
+				return strings.Contains(r.err, "host1 (not running)")
+			})
+			u.all[0].start()
+			u.healthy(u.all[0], upgradeServers)
+		}
+	}
+	u.checkMedia()
+
+	for i := range u.all {
+		u.restart(i, atollPath)
+		u.progress()
+	}
+	u.all[0].finalize()
+	if r := u.addRule(store); r.code != 0 {
+		t.Fatalf("a rule after the upgrade: %s", r.err)
+	}
 	u.all[0].awaitGroup(0, upgradeVolume, upgradeFiles, upgradeDatabase)
 	for route, got := range routes(t, u.all[0]) {
 		// The releases differ in how they refuse a GET of the socket's root.
@@ -365,7 +422,8 @@ func testRollingUpgrade(t *testing.T, released string) {
 	stop()
 	load.Wait()
 	u.verify()
-	u.all[0].atoll("volume", "check", upgradeVolume, "--read")
-	u.all[1].atoll("fs", "check", upgradeFiles)
-	u.all[2].atoll("db", "check", upgradeDatabase)
+	u.checkMedia()
+	u.all[2].stop()
+	u.all[2].program = released
+	u.all[2].refusesFormatLevel()
 }

@@ -29,6 +29,7 @@ type Backend interface {
 	Nodes(ctx context.Context) ([]*atollv1.Node, error)
 	SetNode(ctx context.Context, req *atollv1.SetNodeRequest) (*atollv1.Node, error)
 	AddDisk(ctx context.Context, req *atollv1.AddDiskRequest) (*atollv1.Node, error)
+	FinalizeUpgrade(ctx context.Context, req *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
 	Config(ctx context.Context) ([]*atollv1.Setting, error)
 	Diagnose(ctx context.Context) ([]*atollv1.Finding, error)
 	CreateToken(ctx context.Context, ttl time.Duration) (token string, expires time.Time, err error)

@@ -22,6 +22,10 @@ type Certificate struct {
 	Knows string `json:"knows,omitempty"`
 	// TokenHash lets the other servers accept root's token of this server. Older releases drop it.
 	TokenHash string `json:"tokenHash,omitempty"`
+	// Release and Level are those of the program that the server last started with. Older releases
+	// drop both when they note their certificate, which they do at each start.
+	Release string `json:"release,omitempty"`
+	Level   int    `json:"level,omitempty"`
 	// Revoked: what was issued until then is void. A server gets no new one; a user may.
 	Revoked time.Time `json:"revoked,omitzero"`
 
@@ -63,6 +67,7 @@ func (c *Catalog) NoteCertificate(ctx context.Context, n Certificate) (time.Time
 		}
 		if n.By != "" {
 			have.By, have.Knows, have.TokenHash = n.By, n.Knows, n.TokenHash
+			have.Release, have.Level = n.Release, n.Level
 		}
 		if at = n.Issued; !at.After(have.Revoked) {
 			at = have.Revoked.Add(time.Second)

@@ -76,9 +76,8 @@ func (c *Catalog) EnableEncryption(ctx context.Context, id crypt.KeyID) (Encrypt
 	if st.Encryption.Key != "" {
 		return st.Encryption, nil
 	}
-	if st.Cluster.Level < LevelEncryption {
-		return Encryption{}, fmt.Errorf("encryption needs format level %d and the cluster has %d; upgrade and start all servers: %w",
-			LevelEncryption, st.Cluster.Level, atoll.ErrUnsupported)
+	if err := st.RequireLevel(LevelEncryption, "encryption", atoll.ErrUnsupported); err != nil {
+		return Encryption{}, err
 	}
 	if names := st.ServersWithout(id); len(names) > 0 {
 		return Encryption{}, fmt.Errorf("encryption begins when all servers have cluster key %s; restart these with it: %s: %w",

@@ -13,7 +13,7 @@ import (
 //
 // The cluster has a level, too, which only rises: what it does not cover yet is not
 // written. So servers of two releases run side by side while a cluster is upgraded one
-// by one, and a release can be taken back until the last server is done.
+// by one, and a release can be taken back until the upgrade is finalized.
 //
 //	1  the first
 //	2  file systems of format 2, long strings of databases in pieces
@@ -47,24 +47,6 @@ const LevelRules = 6
 // LevelPages is the newest level that has changed what the pages of a medium can hold. Copies and
 // mirrors ask no more of the cluster that receives them.
 const LevelPages = 5
-
-// LevelFor returns the level that the cluster can have now: the newest that every server
-// that runs knows, if none can be away, else what it has. Nodes that are down, of servers
-// that may come back as they were, hold it up until they are removed.
-func LevelFor(st *State) int {
-	able := 0
-	for _, p := range st.Processes {
-		if able == 0 || p.Level < able {
-			able = p.Level
-		}
-	}
-	for _, n := range st.Nodes {
-		if n.State != NodeRemoved && !n.Up {
-			return st.Cluster.Level
-		}
-	}
-	return max(able, st.Cluster.Level)
-}
 
 // CheckLevel is ErrVersion for a program that knows level known at most, in a cluster of a
 // higher one.

@@ -144,7 +144,7 @@ func (c *Catalog) AddMirror(ctx context.Context, m Mirror) error {
 	var err error
 	switch st := c.State(); {
 	case st.Cluster.Level < LevelMirrors:
-		err = fmt.Errorf("it needs format level %d, and the cluster has %d; upgrade all its servers: %w", LevelMirrors, st.Cluster.Level, atoll.ErrVersion)
+		err = st.RequireLevel(LevelMirrors, "it", atoll.ErrVersion)
 	case len(st.Mirrors) >= MaxMirrors && st.Mirrors[m.Name].ID == "":
 		err = fmt.Errorf("a cluster can have %d: %w", MaxMirrors, atoll.ErrTooLarge)
 	default:

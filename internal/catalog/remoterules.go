@@ -88,7 +88,7 @@ func (c *Catalog) AddRemoteRule(ctx context.Context, r RemoteRule) (RemoteRule, 
 	switch st := c.State(); {
 	case err != nil:
 	case st.Cluster.Level < LevelRules:
-		err = fmt.Errorf("it needs format level %d, and the cluster has %d; upgrade all its servers: %w", LevelRules, st.Cluster.Level, atoll.ErrVersion)
+		err = st.RequireLevel(LevelRules, "it", atoll.ErrVersion)
 	case len(st.RemoteRules) >= MaxRemoteRules && st.RemoteRules[r.Name].Name == "":
 		err = fmt.Errorf("a cluster can have %d: %w", MaxRemoteRules, atoll.ErrTooLarge)
 	default:

@@ -23,7 +23,7 @@ type Restore func(ctx context.Context, backup io.Reader, settings []string) (str
 
 // ClusterCommand is "atoll cluster": backup and restore of the metadata.
 func (a *App) ClusterCommand(restore Restore, recoverCluster Recover) *cobra.Command {
-	cmd := &cobra.Command{Use: "cluster", Short: "Back up and restore the cluster's metadata", GroupID: "look"}
+	cmd := &cobra.Command{Use: "cluster", Short: "Back up and restore the metadata; finalize an upgrade", GroupID: "look"}
 	cmd.AddCommand(&cobra.Command{
 		Use:   "backup FILE",
 		Short: "Write the cluster's metadata to a file",
@@ -87,7 +87,7 @@ lost its data. Stop all servers first, and start them unchanged afterwards.`,
 	}
 	r.Flags().StringSliceVar(&etcd, "etcd", nil, "endpoints of an empty external etcd to restore into")
 	r.MarkFlagsOneRequired("data", "etcd")
-	cmd.AddCommand(r, a.clusterRecover(recoverCluster))
+	cmd.AddCommand(r, a.clusterRecover(recoverCluster), a.clusterFinalize())
 	return cmd
 }
 

@@ -87,6 +87,9 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 			mark = "   ← queried"
 		}
 		fmt.Fprintf(a.Out, "server     %s, pid %d, up %s, %s%s\n", p.Host, p.Pid, client.Ago(p.Started.AsTime()), strings.Join(p.Roles, "+"), mark)
+		if p.Version != "" {
+			fmt.Fprintf(a.Out, "           release %s\n", p.Version)
+		}
 		if p.Nbd != "" {
 			fmt.Fprintf(a.Out, "           api %s   nbd %s\n", p.Api, p.Nbd)
 		}
@@ -95,6 +98,9 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 		}
 	}
 	fmt.Fprintf(a.Out, "cluster    %s   atoll %s\n", s.ClusterId, s.Version)
+	if s.FormatLevel > 0 {
+		fmt.Fprintf(a.Out, "           format level %d\n", s.FormatLevel)
+	}
 }
 
 // printProblems prints each problem with its fix.

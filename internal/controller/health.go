@@ -47,6 +47,7 @@ func Health(st *catalog.State) Summary {
 	h.slow()
 	h.defects()
 	h.mirrors()
+	h.upgrade()
 	if st.Leaders[office].IsZero() {
 		h.add(degraded, "no-leader", `start a server with the controller role ("atoll controller ls")`, "no controller is elected")
 	}

@@ -84,9 +84,7 @@ func (s *Monitor) diagnoseMembership(ctx context.Context) (out []*atollv1.Findin
 		versions[p.Version] = true
 	}
 	if len(versions) > 1 {
-		add("warn", "upgrade the other servers, one at a time", "servers run %d different releases; the format level stays at %d until all are upgraded", len(versions), st.Cluster.Level)
-	} else if to := catalog.LevelFor(st); to == st.Cluster.Level && to < s.opts.Level {
-		add("warn", "bring all nodes back, or remove those that are lost", "the format level stays at %d because a server that is down may run an older release", st.Cluster.Level)
+		add("warn", "upgrade the other servers, one at a time", "servers run %d different releases", len(versions))
 	}
 	out = append(out, judgeClocks(s.Clocks(ctx))...)
 	if s.opts.ExternalEtcd || s.opts.Demo {

@@ -59,7 +59,6 @@ type Options struct {
 
 	Data, Listen string // These are the data directory and the API address.
 	Replicas     int    // Replicas is the default for new media; 0 derives it from the node count.
-	Level        int    // Level is the newest format level of this program.
 	ExternalEtcd bool
 	OpenGateways func() []OpenGateway
 	Demo         bool

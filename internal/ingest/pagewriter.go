@@ -7,7 +7,6 @@ import (
 	"maps"
 	"strconv"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/export"
@@ -38,9 +37,8 @@ func CheckLayout(cat *catalog.Catalog, l Layout) error {
 	if _, err := strconv.ParseUint(l.ImageSize, 10, 63); err != nil && l.ImageSize != "" {
 		return fmt.Errorf("image size %.32q: %w", l.ImageSize, atoll.ErrInvalid)
 	}
-	if have, need := cat.State().Cluster.Level, max(l.Level, catalog.LevelMirrors); have < need {
-		return api.WithHint(fmt.Errorf("receiving this medium needs format level %d, and the cluster has %d: %w", need, have, atoll.ErrVersion),
-			"upgrade all servers of this cluster")
+	if err := cat.State().RequireLevel(max(l.Level, catalog.LevelMirrors), "receiving this medium", atoll.ErrVersion); err != nil {
+		return err
 	}
 	return volume.CheckSize(l.Size)
 }

@@ -57,16 +57,16 @@ func (w *Worker) lead(ctx context.Context) {
 	}
 }
 
-// raiseLevel raises the cluster's format level to the highest that all of its servers support.
+// raiseLevel finalizes an upgrade that is due, if the settings ask for that.
 func (w *Worker) raiseLevel(ctx context.Context) error {
-	st := w.cat.State()
-	to := catalog.LevelFor(st)
-	if to <= st.Cluster.Level {
+	if !w.opts.AutoFinalize || !w.cat.State().Upgrade().Due() {
 		return nil
 	}
-	if err := w.cat.RaiseLevel(ctx, to); err != nil {
+	u, err := w.cat.Finalize(ctx, false)
+	if err != nil || !u.Due() {
 		return err
 	}
+	to := u.To
 	w.log.Info("format level raised; older releases can no longer be used", "level", to)
 	w.note(ctx, catalog.Event{Kind: "controller", Text: fmt.Sprintf("format level raised to %d; older releases can no longer be used", to)})
 	return nil

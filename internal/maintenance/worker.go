@@ -50,6 +50,9 @@ type Options struct {
 	RepairFrom time.Duration // RepairFrom is how long a node is down before it counts as lost.
 	Level      int           // Level is the newest format level of this program.
 	Demo       bool          // Demo makes checks more frequent.
+
+	// AutoFinalize raises the format level as soon as all servers support a higher one.
+	AutoFinalize bool
 }
 
 // Worker does the cluster's periodic work while its server leads.

@@ -212,8 +212,9 @@ func copyingNow(st *catalog.State, counts func(catalog.RemoteJob) bool) map[cata
 // FollowerVersion returns the version to copy of a medium that follows another cluster. Given the
 // same state, the versions of a mirror's media are of one instant.
 func FollowerVersion(st *catalog.State, rec catalog.Medium) (uint64, error) {
-	if st.Cluster.Level < catalog.LevelRules { // An older primary would delete the version during its copy.
-		return 0, fmt.Errorf("a copy of the follower %q needs format level %d; upgrade all servers: %w", rec.Name, catalog.LevelRules, atoll.ErrVersion)
+	// An older primary would delete the version during its copy.
+	if err := st.RequireLevel(catalog.LevelRules, fmt.Sprintf("a copy of the follower %q", rec.Name), atoll.ErrVersion); err != nil {
+		return 0, err
 	}
 	m := st.Mirrors[settings.Mirror.Of(rec)]
 	number := m.VersionOf(m.Current(), rec.ID)

@@ -79,6 +79,9 @@ type Config struct {
 	// FollowAfter is the delay with which primaries follow their clients, or 0 if they do not.
 	FollowAfter time.Duration
 
+	// AutoFinalize raises the format level without "atoll cluster finalize".
+	AutoFinalize bool
+
 	// Key is where the cluster keys for encryption at rest come from.
 	Key crypt.Source
 
@@ -263,6 +266,8 @@ func settings() []setting {
 	add("follow-after", "10s", "how long a medium's only busy clients are at another server before this one hands it over (0: never)", s, g)
 	s, g = span(func(c *Config) *time.Duration { return &c.TrashKeep })
 	add("trash-keep", "24h", "how long removed media stay in the trash (0: delete immediately)", s, g)
+	s, g = boolean(func(c *Config) *bool { return &c.AutoFinalize })
+	add("auto-finalize", "false", "finalize an upgrade as soon as all servers have it, which ends the way back; the leader's value applies", s, g).boolean = true
 	s, g = str(func(c *Config) *string { return &c.CurveAuth })
 	add("curve-auth", "", "authentication of Curve clients: trust (accept the stated user name) or strict (require a password) (default: trust on loopback, otherwise strict)", s, g)
 	s, g = str(func(c *Config) *string { return &c.CurveRoot })

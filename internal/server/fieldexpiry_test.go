@@ -9,7 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// Fields expire from the moment that the format level allows it, and a version keeps their times.
+// Fields expire from the moment that auto-finalize has raised the format level, and a version keeps their times.
 func TestFieldExpiryFollowsTheFormatLevel(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -22,6 +22,7 @@ func TestFieldExpiryFollowsTheFormatLevel(t *testing.T) {
 	c.want(refusal, `EVAL "return redis.pcall('hexpire','h',9,'fields',1,'a')" 0`) // Only the database refuses this.
 	mustStop(t, s)
 
+	cfg.AutoFinalize = true
 	s = start(t, cfg, Options{})
 	defer mustStop(t, s)
 	c = dialRedis(t, s)

@@ -2,14 +2,24 @@ package server
 
 import (
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// A cluster is upgraded server by server: the level rises when the last one is new, and
-// an old program is refused from then on, also the one that was away.
+// listsProblem reports whether the server's status has a problem with the code.
+func listsProblem(s *Server, code string) bool {
+	return slices.ContainsFunc(s.monitor.Health().Problems, func(p catalog.Problem) bool { return p.Code == code })
+}
+
+// A cluster is upgraded server by server. An old server without disks holds the upgrade up while
+// it is stopped. Once the upgrade is finalized, an old program is refused.
 func TestRollingUpgrade(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -22,13 +32,32 @@ func TestRollingUpgrade(t *testing.T) {
 	if got := first.cat.State().Cluster.Level; got != 1 {
 		t.Fatalf("level %d while an old server runs", got)
 	}
-	mustStop(t, upgraded) // and back, which is possible until all are new
-	mustStop(t, start(t, second.cfg, Options{level: 1}))
+	mustStop(t, upgraded) // and back, which is possible until the upgrade is finalized
+	runOnce := func(level int) {
+		s := start(t, second.cfg, Options{level: level})
+		eventually(t, "the level is recorded", func() bool { return first.cat.State().Certificates["server/"+s.home.ID()].Level == level })
+		mustStop(t, s)
+	}
+	runOnce(1)
 
 	mustStop(t, first)
 	first = start(t, first.cfg, Options{level: 2})
 	defer mustStop(t, first)
-	eventually(t, "the level rises", func() bool { return first.cat.State().Cluster.Level == 2 })
+	finalize := func(dryRun bool) (*atollv1.FinalizeUpgradeResponse, error) {
+		return first.control.FinalizeUpgrade(t.Context(), &atollv1.FinalizeUpgradeRequest{DryRun: dryRun})
+	}
+	if _, err := finalize(false); !errors.Is(err, atoll.ErrVersion) || !strings.Contains(api.Hint(err), "not running") || !listsProblem(first, "upgrade-unfinished") {
+		t.Fatalf("with an old server that is stopped: %v; %v", err, first.monitor.Health())
+	}
+	runOnce(2)
+	if r, err := finalize(true); err != nil || r.Level != 2 || !listsProblem(first, "finalize-due") {
+		t.Fatalf("dry run: %v, %v; %v", r, err, first.monitor.Health())
+	}
+	for _, previous := range []int32{1, 2} {
+		if r, err := finalize(false); err != nil || r.PreviousLevel != previous || r.Level != 2 || listsProblem(first, "finalize-due") {
+			t.Fatalf("finalize at level %d: %v, %v; %v", previous, r, err, first.monitor.Health())
+		}
+	}
 	o := Options{level: 1, Log: testLog(t), Version: "test"}
 	if s, err := Start(t.Context(), second.cfg, o); !errors.Is(err, atoll.ErrVersion) {
 		t.Errorf("an old program: %v", err)

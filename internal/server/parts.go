@@ -99,7 +99,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.worker = maintenance.New(maintenance.Options{
 		Catalog: s.cat, Nodes: s.nodes, Media: s.volumes, Quotas: s.quotas, Client: s.router.Client, Versions: s.control.Backend, StepAuthorities: s.membership.StepAuthorities,
 		Leads: s.leads, Note: s.events.Note, Fail: s.fail, Stopping: s.stopping, Log: s.log, Registry: s.reg,
-		Keys: s.keys, RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, Demo: s.opts.Demo,
+		Keys: s.keys, RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, AutoFinalize: s.cfg.AutoFinalize || s.opts.Demo, Demo: s.opts.Demo,
 	})
 	s.wg.Go(func() { s.worker.Run(bg) })
 	s.wg.Go(func() { mirrors.Run(bg) })
@@ -116,7 +116,7 @@ func (s *Server) newControl() {
 	s.monitor = health.New(health.Options{
 		Catalog: s.cat, Nodes: s.nodes, Membership: s.membership, Disks: s.disks, Media: s.volumes, Router: s.router,
 		Session: s.session, Leads: s.leads, Note: s.events.Note, Group: &s.wg, Log: s.log, Registry: s.reg,
-		Data: s.cfg.Data, Listen: s.cfg.Listen, Replicas: s.cfg.Replicas, Level: s.opts.level,
+		Data: s.cfg.Data, Listen: s.cfg.Listen, Replicas: s.cfg.Replicas,
 		ExternalEtcd: len(s.cfg.Etcd) > 0, OpenGateways: s.openGateways, Demo: s.opts.Demo,
 	})
 	b := service.New(service.Options{

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -19,11 +18,7 @@ const minScrubInterval = time.Minute
 
 // requireLevelRules refuses a feature that a server of release 0.2.0 would ignore.
 func (b *Backend) requireLevelRules(what string) error {
-	if level := b.cat.State().Cluster.Level; level < catalog.LevelRules {
-		return api.WithHint(fmt.Errorf("%s needs format level %d, and the cluster has %d: %w", what, catalog.LevelRules, level, atoll.ErrVersion),
-			"upgrade all servers; the level then rises by itself")
-	}
-	return nil
+	return b.cat.State().RequireLevel(catalog.LevelRules, what, atoll.ErrVersion)
 }
 
 // SetRemoteScrub implements api.Remotes.

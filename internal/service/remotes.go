@@ -79,11 +79,7 @@ func hasS3Options(r catalog.Remote) bool { return r.Profile != "" || r.Proxy != 
 
 // requireS3Options refuses options that an older server in the cluster would ignore.
 func (b *Backend) requireS3Options(what string) error {
-	if level := b.cat.State().Cluster.Level; level < catalog.LevelS3Options {
-		return api.WithHint(fmt.Errorf("%s needs format level %d, and the cluster has %d: %w", what, catalog.LevelS3Options, level, atoll.ErrVersion),
-			"upgrade all servers; the level then rises by itself")
-	}
-	return nil
+	return b.cat.State().RequireLevel(catalog.LevelS3Options, what, atoll.ErrVersion)
 }
 
 // purgeAge checks the age at which a prune purges deleted objects. With nil it purges none.
@@ -127,9 +123,8 @@ func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*
 		return nil, err
 	}
 	st := b.cat.State()
-	if st.Cluster.Level < catalog.LevelRemotes {
-		return nil, api.WithHint(fmt.Errorf("remotes need format level %d, and the cluster has %d: %w", catalog.LevelRemotes, st.Cluster.Level, atoll.ErrVersion),
-			"upgrade all servers; the level then rises by itself")
+	if err := st.RequireLevel(catalog.LevelRemotes, "a remote", atoll.ErrVersion); err != nil {
+		return nil, err
 	}
 	if hasS3Options(r) {
 		if err := b.requireS3Options("a profile, a proxy or --virtual-host"); err != nil {

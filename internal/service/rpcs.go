@@ -52,6 +52,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.ClusterServiceAddDiskProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceGetConfigProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceCreateTokenProcedure, who: admins},
+		{procedure: rpcs.ClusterServiceFinalizeUpgradeProcedure, who: admins},
 
 		{procedure: rpcs.MemberServiceListControllersProcedure, who: admins},
 		{procedure: rpcs.MemberServiceAddControllerProcedure, who: admins},

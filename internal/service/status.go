@@ -83,7 +83,7 @@ func (b *Backend) describeCluster(out *atollv1.GetStatusResponse) {
 	st := b.cat.State()
 	out.ClusterId, out.Name, out.Version, out.Demo = st.Cluster.ID.String(), st.Cluster.Name, b.opts.Version, b.opts.Demo
 	out.Now, out.Repair, out.Scrub = timestamppb.Now(), b.repair(st), scrubbed(st)
-	out.Remotes = remoteSummaries(st, out.Now.AsTime())
+	out.Remotes, out.FormatLevel = remoteSummaries(st, out.Now.AsTime()), int32(st.Cluster.Level)
 	for _, n := range st.Nodes {
 		if n.State == catalog.NodeRemoved {
 			continue

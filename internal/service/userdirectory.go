@@ -30,9 +30,8 @@ func (b *Backend) makeUserDirectory(ctx context.Context, u catalog.User) error {
 	if err := b.CheckReserved(ctx, u.Directory, u.Name); err != nil {
 		return err
 	}
-	if level := b.cat.State().Cluster.Level; level < catalog.LevelUserDirectory {
-		return api.WithHint(fmt.Errorf("a user with a directory needs format level %d, and the cluster has %d: %w", catalog.LevelUserDirectory, level, atoll.ErrUnsupported),
-			"upgrade all servers first")
+	if err := b.cat.State().RequireLevel(catalog.LevelUserDirectory, "a user with a directory", atoll.ErrUnsupported); err != nil {
+		return err
 	}
 	if _, err := b.cat.User(ctx, u.Name); !errors.Is(err, atoll.ErrNotExist) {
 		return err // If the user exists, creating it says so.

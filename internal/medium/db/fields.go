@@ -18,7 +18,7 @@ import (
 const MaxFieldExpiry = 1<<48 - 1
 
 // ErrOlderServers refuses the expiry of a field while Options.OlderServers says so.
-var ErrOlderServers = fmt.Errorf("hash fields can expire only when all servers are upgraded and the cluster has format level 3; see atoll doctor: %w", atoll.ErrUnsupported)
+var ErrOlderServers = fmt.Errorf("hash fields can expire only when all servers are upgraded and atoll cluster finalize has raised the format level to 3; see atoll status: %w", atoll.ErrUnsupported)
 
 // fieldTimes is the part of a hash's row that is about expiring fields. It is zero if there are none.
 type fieldTimes struct {

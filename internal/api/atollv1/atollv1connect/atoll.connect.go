@@ -95,6 +95,9 @@ const (
 	// ClusterServiceParseQuantityProcedure is the fully-qualified name of the ClusterService's
 	// ParseQuantity RPC.
 	ClusterServiceParseQuantityProcedure = "/atoll.v1.ClusterService/ParseQuantity"
+	// ClusterServiceFinalizeUpgradeProcedure is the fully-qualified name of the ClusterService's
+	// FinalizeUpgrade RPC.
+	ClusterServiceFinalizeUpgradeProcedure = "/atoll.v1.ClusterService/FinalizeUpgrade"
 	// MemberServiceListControllersProcedure is the fully-qualified name of the MemberService's
 	// ListControllers RPC.
 	MemberServiceListControllersProcedure = "/atoll.v1.MemberService/ListControllers"
@@ -438,6 +441,9 @@ type ClusterServiceClient interface {
 	Join(context.Context, *atollv1.JoinRequest) (*atollv1.JoinResponse, error)
 	// ParseQuantity reads a size, a rate or a duration as the command line does.
 	ParseQuantity(context.Context, *atollv1.ParseQuantityRequest) (*atollv1.ParseQuantityResponse, error)
+	// FinalizeUpgrade raises the format level to that of the servers' release, which ends
+	// the way back. It is refused while any server, running or not, is older.
+	FinalizeUpgrade(context.Context, *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
 }
 
 // NewClusterServiceClient constructs a client for the atoll.v1.ClusterService service. By default,
@@ -505,20 +511,27 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(clusterServiceMethods.ByName("ParseQuantity")),
 			connect.WithClientOptions(opts...),
 		),
+		finalizeUpgrade: connect.NewClient[atollv1.FinalizeUpgradeRequest, atollv1.FinalizeUpgradeResponse](
+			httpClient,
+			baseURL+ClusterServiceFinalizeUpgradeProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("FinalizeUpgrade")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // clusterServiceClient implements ClusterServiceClient.
 type clusterServiceClient struct {
-	getStatus     *connect.Client[atollv1.GetStatusRequest, atollv1.GetStatusResponse]
-	listNodes     *connect.Client[atollv1.ListNodesRequest, atollv1.ListNodesResponse]
-	setNode       *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
-	addDisk       *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
-	getConfig     *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
-	diagnose      *connect.Client[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse]
-	createToken   *connect.Client[atollv1.CreateTokenRequest, atollv1.CreateTokenResponse]
-	join          *connect.Client[atollv1.JoinRequest, atollv1.JoinResponse]
-	parseQuantity *connect.Client[atollv1.ParseQuantityRequest, atollv1.ParseQuantityResponse]
+	getStatus       *connect.Client[atollv1.GetStatusRequest, atollv1.GetStatusResponse]
+	listNodes       *connect.Client[atollv1.ListNodesRequest, atollv1.ListNodesResponse]
+	setNode         *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
+	addDisk         *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
+	getConfig       *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
+	diagnose        *connect.Client[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse]
+	createToken     *connect.Client[atollv1.CreateTokenRequest, atollv1.CreateTokenResponse]
+	join            *connect.Client[atollv1.JoinRequest, atollv1.JoinResponse]
+	parseQuantity   *connect.Client[atollv1.ParseQuantityRequest, atollv1.ParseQuantityResponse]
+	finalizeUpgrade *connect.Client[atollv1.FinalizeUpgradeRequest, atollv1.FinalizeUpgradeResponse]
 }
 
 // GetStatus calls atoll.v1.ClusterService.GetStatus.
@@ -602,6 +615,15 @@ func (c *clusterServiceClient) ParseQuantity(ctx context.Context, req *atollv1.P
 	return nil, err
 }
 
+// FinalizeUpgrade calls atoll.v1.ClusterService.FinalizeUpgrade.
+func (c *clusterServiceClient) FinalizeUpgrade(ctx context.Context, req *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error) {
+	response, err := c.finalizeUpgrade.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ClusterServiceHandler is an implementation of the atoll.v1.ClusterService service.
 type ClusterServiceHandler interface {
 	// GetStatus sums up health, capacity, nodes and media.
@@ -624,6 +646,9 @@ type ClusterServiceHandler interface {
 	Join(context.Context, *atollv1.JoinRequest) (*atollv1.JoinResponse, error)
 	// ParseQuantity reads a size, a rate or a duration as the command line does.
 	ParseQuantity(context.Context, *atollv1.ParseQuantityRequest) (*atollv1.ParseQuantityResponse, error)
+	// FinalizeUpgrade raises the format level to that of the servers' release, which ends
+	// the way back. It is refused while any server, running or not, is older.
+	FinalizeUpgrade(context.Context, *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
 }
 
 // NewClusterServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -687,6 +712,12 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 		connect.WithSchema(clusterServiceMethods.ByName("ParseQuantity")),
 		connect.WithHandlerOptions(opts...),
 	)
+	clusterServiceFinalizeUpgradeHandler := connect.NewUnaryHandlerSimple(
+		ClusterServiceFinalizeUpgradeProcedure,
+		svc.FinalizeUpgrade,
+		connect.WithSchema(clusterServiceMethods.ByName("FinalizeUpgrade")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.ClusterService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case ClusterServiceGetStatusProcedure:
@@ -707,6 +738,8 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 			clusterServiceJoinHandler.ServeHTTP(w, r)
 		case ClusterServiceParseQuantityProcedure:
 			clusterServiceParseQuantityHandler.ServeHTTP(w, r)
+		case ClusterServiceFinalizeUpgradeProcedure:
+			clusterServiceFinalizeUpgradeHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -750,6 +783,10 @@ func (UnimplementedClusterServiceHandler) Join(context.Context, *atollv1.JoinReq
 
 func (UnimplementedClusterServiceHandler) ParseQuantity(context.Context, *atollv1.ParseQuantityRequest) (*atollv1.ParseQuantityResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.ParseQuantity is not implemented"))
+}
+
+func (UnimplementedClusterServiceHandler) FinalizeUpgrade(context.Context, *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.FinalizeUpgrade is not implemented"))
 }
 
 // MemberServiceClient is a client for the atoll.v1.MemberService service.
