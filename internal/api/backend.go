@@ -63,6 +63,9 @@ type Call struct {
 	Request, Response any
 }
 
+// Hosts acts on all nodes and servers of a host.
+type Hosts = atollv1connect.HostServiceHandler
+
 // Names is the tree of directories and media.
 type Names = atollv1connect.NamespaceServiceHandler
 

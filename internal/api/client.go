@@ -27,6 +27,7 @@ import (
 type Client struct {
 	Cluster  atollv1connect.ClusterServiceClient
 	Members  atollv1connect.MemberServiceClient
+	Hosts    atollv1connect.HostServiceClient
 	Volumes  atollv1connect.VolumeServiceClient
 	Versions atollv1connect.VersionServiceClient
 	Names    atollv1connect.NamespaceServiceClient
@@ -108,6 +109,7 @@ func newClient(tr http.RoundTripper, servers []failover.Address, cred Credential
 	*c = Client{
 		Cluster:  atollv1connect.NewClusterServiceClient(hc, base, opts...),
 		Members:  atollv1connect.NewMemberServiceClient(hc, base, opts...),
+		Hosts:    atollv1connect.NewHostServiceClient(hc, base, opts...),
 		Volumes:  atollv1connect.NewVolumeServiceClient(hc, base, opts...),
 		Versions: atollv1connect.NewVersionServiceClient(hc, base, opts...),
 		Names:    atollv1connect.NewNamespaceServiceClient(hc, base, opts...),

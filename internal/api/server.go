@@ -52,6 +52,7 @@ type Backend interface {
 	CheckVolume(ctx context.Context, req *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error)
 
 	Members
+	Hosts
 	Versions
 	Names
 	Trash
@@ -192,6 +193,7 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	b := o.Backend
 	mux.Handle(atollv1connect.NewClusterServiceHandler(clusterService{b}, opts...))
 	mux.Handle(atollv1connect.NewMemberServiceHandler(memberService{b}, opts...))
+	mux.Handle(atollv1connect.NewHostServiceHandler(b, opts...))
 	mux.Handle(atollv1connect.NewVolumeServiceHandler(volumeService{b}, opts...))
 	mux.Handle(atollv1connect.NewVersionServiceHandler(versionService{b}, opts...))
 	mux.Handle(atollv1connect.NewNamespaceServiceHandler(b, opts...))
@@ -353,7 +355,7 @@ func objectOf(request any) string {
 		return ""
 	}
 	r := m.ProtoReflect()
-	for _, name := range []protoreflect.Name{"name", "path", "from", "medium", "user", "server", "id"} {
+	for _, name := range []protoreflect.Name{"name", "path", "from", "medium", "user", "server", "id", "host"} {
 		if f := r.Descriptor().Fields().ByName(name); f != nil && !f.IsList() && r.Has(f) {
 			return r.Get(f).String()
 		}

@@ -253,6 +253,30 @@ func (c *Catalog) SetNodeState(ctx context.Context, id atoll.NodeID, state NodeS
 // SetNode is SetNodeState, and names the node that is to take the place of one
 // that is drained, where that can be; 0 for any.
 func (c *Catalog) SetNode(ctx context.Context, id atoll.NodeID, state NodeState, heir atoll.NodeID) error {
+	return c.setNode(ctx, id, state, heir, false)
+}
+
+// DrainNode makes a node a draining one, as SetNode does. With remove, it sets Node.Remove.
+func (c *Catalog) DrainNode(ctx context.Context, id, heir atoll.NodeID, remove bool) error {
+	return c.setNode(ctx, id, NodeDraining, heir, remove)
+}
+
+// RemoveDrained removes a node that is in no copyset, unless its drain was canceled meanwhile.
+func (c *Catalog) RemoveDrained(ctx context.Context, id atoll.NodeID) error {
+	_, err := changeRecord(ctx, c, nodeKey(id), nil, func(n *Node, _ bool) (bool, error) {
+		if n.State != NodeDraining || !n.Remove {
+			return false, nil
+		}
+		n.State, n.Heir, n.Remove = NodeRemoved, 0, false
+		return true, nil
+	})
+	if err != nil {
+		return fmt.Errorf("remove the drained node %v: %w", id, err)
+	}
+	return nil
+}
+
+func (c *Catalog) setNode(ctx context.Context, id atoll.NodeID, state NodeState, heir atoll.NodeID, remove bool) error {
 	if state != NodeDraining {
 		heir = 0
 	}
@@ -273,12 +297,12 @@ func (c *Catalog) SetNode(ctx context.Context, id atoll.NodeID, state NodeState,
 		switch {
 		case err != nil:
 			return fmt.Errorf("set state of node %v: %w", id, err)
-		case n.State == state && n.Heir == heir:
+		case n.State == state && n.Heir == heir && n.Remove == remove:
 			return nil
 		case n.State == NodeRemoved:
 			return fmt.Errorf("set state of node %v: it was removed: %w", id, atoll.ErrInvalid)
 		}
-		n.State, n.Heir = state, heir
+		n.State, n.Heir, n.Remove = state, heir, remove
 		ok, err := c.replaceKey(ctx, got[0], n)
 		if err != nil {
 			return fmt.Errorf("set state of node %v: %w", id, err)

@@ -43,6 +43,9 @@ type Node struct {
 	Created     time.Time    `json:"created"`
 	Down        time.Time    `json:"down,omitzero"`  // since when the controller knows it as down
 	Heir        atoll.NodeID `json:"heir,omitempty"` // of a draining node: the one to take its place
+	// Remove has the leader remove a draining node once it is drained. Older servers drop the
+	// field, and the node then stays until an operator removes it.
+	Remove bool `json:"remove,omitempty"`
 
 	// From the node's report, which lives as long as its process's lease.
 	Up     bool       `json:"up"`

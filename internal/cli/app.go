@@ -54,7 +54,7 @@ both server and client. Start with "atoll demo", or run "atoll server" and then
 		&cobra.Group{ID: "run", Title: "Servers and setup:"}, &cobra.Group{ID: "look", Title: "Monitoring and maintenance:"})
 	root.AddCommand(app.volumeCommand(), app.fsCommand(), app.dbCommand(), app.snapCommand(), app.nodeCommand(), app.statusCommand(), app.doctorCommand(),
 		app.configCommand(), app.tokenCommand(), app.certificateCommand(), app.userCommand(), app.taskCommand(), client.ExitCodesHelp())
-	root.AddCommand(app.controllerCommand(), app.topCommand(), app.eventsCommand(), app.supportCommand())
+	root.AddCommand(app.hostCommand(), app.controllerCommand(), app.topCommand(), app.eventsCommand(), app.supportCommand())
 	root.AddCommand(app.copyCommand(), app.consoleCommand(), app.moveCommand())
 	root.AddCommand(app.verifyCommand())
 	root.AddCommand(app.encryptionCommand())

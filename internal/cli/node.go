@@ -2,9 +2,12 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,11 +16,12 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // nodeVerbs are the commands that change nodes.
 func (a *App) nodeVerbs() []*cobra.Command {
-	var wait bool
+	var wait, thenRemove bool
 	drain := &cobra.Command{
 		Use:   "drain ID",
 		Short: "Move all data off a node",
@@ -26,21 +30,34 @@ segments, and serves reads until its data has moved. Client I/O continues;
 "atoll node undrain" cancels the drain. It is refused if the other nodes are too
 few or lack free space.`,
 		Args:    cobra.ExactArgs(1),
-		Example: "  atoll node add /mnt/disk4\n  atoll node drain 3 --wait\n  atoll node remove 3",
+		Example: "  atoll node add /mnt/disk4\n  atoll node drain 3 --remove --wait",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.drainNode(cmd, args[0], "0", wait)
+			return a.drainNode(cmd, args[0], "0", wait, thenRemove)
 		},
 	}
 	drain.Flags().BoolVar(&wait, "wait", false, "wait until the node is drained")
+	drain.Flags().BoolVar(&thenRemove, "remove", false, "remove the node once it is drained")
 	replace := &cobra.Command{
-		Use:   "replace ID NEW",
-		Short: "Move a node's data to a replacement node",
-		Long: `Like drain, but the data goes to node NEW wherever failure domains allow. The
-old node may be down. Remove it when the replacement is complete.`,
+		Use:   "replace ID DIRECTORY|NEW",
+		Short: "Replace a node's disk with another",
+		Long: `Replace node ID, which may be down, with the empty disk in DIRECTORY on the
+server that you are connected to. The command adds the disk as a node and drains
+the old node onto it, wherever failure domains allow. The cluster then removes
+the old node, even if the command has ended.
+
+Given the number of an existing node instead, it only drains the old node onto
+that one, and leaves the removal to you.`,
 		Args:    cobra.ExactArgs(2),
-		Example: "  atoll node replace 3 7 --wait\n  atoll node remove 3",
+		Example: "  atoll node replace 3 /mnt/disk4 --wait\n  atoll node replace 3 7",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.drainNode(cmd, args[0], args[1], wait)
+			if strings.Trim(args[1], "0123456789") == "" {
+				return a.drainNode(cmd, args[0], args[1], wait, false)
+			}
+			heir, err := a.addReplacement(cmd, args[0], args[1])
+			if err != nil {
+				return err
+			}
+			return a.drainNode(cmd, args[0], fmt.Sprint(heir), wait, true)
 		},
 	}
 	replace.Flags().BoolVar(&wait, "wait", false, "wait until the old node is drained")
@@ -49,7 +66,7 @@ old node may be down. Remove it when the replacement is complete.`,
 		Short: "Cancel a drain, so that the node accepts segments again",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			n, err := a.setNode(cmd, args[0], "active", "0")
+			n, err := a.setNode(cmd, args[0], "active", "0", false)
 			if err == nil {
 				a.Hint("node %d is active", n.Id)
 			}
@@ -67,7 +84,7 @@ Removal is refused if it would lose data. To reuse the disk, empty it and run
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll node remove 3",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			n, err := a.setNode(cmd, args[0], "removed", "0")
+			n, err := a.setNode(cmd, args[0], "removed", "0", false)
 			if err == nil {
 				a.Hint("node %d is removed", n.Id)
 			}
@@ -83,9 +100,9 @@ machine, preferably the root of a dedicated disk. Data is rebalanced
 automatically until all nodes are equally full. To add a machine, start a server
 on it with --join.
 
-Use this command also to format an empty directory that held a node before, as
-after a disk replacement. A server never does that automatically, because the
-disk may only be unmounted.`,
+This command and "atoll node replace" also format an empty directory that held a
+node before. A server never does that automatically, because the disk may only
+be unmounted.`,
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll node add /mnt/disk4",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -113,8 +130,8 @@ func nodeID(text string) (uint32, error) {
 	return uint32(n), nil
 }
 
-func (a *App) setNode(cmd *cobra.Command, id, state, heir string) (*atollv1.Node, error) {
-	req := &atollv1.SetNodeRequest{State: state}
+func (a *App) setNode(cmd *cobra.Command, id, state, heir string, remove bool) (*atollv1.Node, error) {
+	req := &atollv1.SetNodeRequest{State: state, Remove: remove}
 	var err error
 	if req.Id, err = nodeID(id); err != nil {
 		return nil, err
@@ -133,22 +150,60 @@ func (a *App) setNode(cmd *cobra.Command, id, state, heir string) (*atollv1.Node
 	return n, err
 }
 
-// drainNode begins to drain a node and, if asked to, waits for the end.
-func (a *App) drainNode(cmd *cobra.Command, id, heir string, wait bool) error {
-	n, err := a.setNode(cmd, id, "draining", heir)
+// addReplacement adds the disk that is to replace a node, unless an earlier attempt has, and returns its node.
+func (a *App) addReplacement(cmd *cobra.Command, old, dir string) (heir uint32, err error) {
+	id, err := nodeID(old)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	if !wait {
-		a.Hint("node %d is draining; \"atoll node ls\" shows the progress", n.Id)
+	path, err := filepath.Abs(dir)
+	if err != nil {
+		return 0, fmt.Errorf("directory %q: %v: %w", dir, err, atoll.ErrInvalid)
+	}
+	err = a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+		r, err := c.Cluster.ListNodes(ctx, &atollv1.ListNodesRequest{})
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(r.Nodes, func(n *atollv1.Node) bool { return n.Id == id && n.State != "removed" }) {
+			return api.WithHint(fmt.Errorf("node %d: %w", id, atoll.ErrNotExist), `"atoll node ls" lists the nodes; "atoll node add" adds a disk that replaces none`)
+		}
+		added, err := c.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: path})
+		if i := slices.IndexFunc(r.Nodes, func(n *atollv1.Node) bool { return n.Path == path }); i >= 0 && errors.Is(err, atoll.ErrExist) {
+			added, err = r.Nodes[i], nil
+		}
+		if err != nil {
+			return err
+		}
+		if heir = added.Id; heir == id {
+			return api.WithHint(fmt.Errorf("disk %s holds node %d itself: %w", path, id, atoll.ErrInvalid), "mount the new disk there or elsewhere, and pass its directory")
+		}
+		a.Hint("node %d in %s replaces node %d", heir, added.Path, id)
 		return nil
+	})
+	return heir, err
+}
+
+// drainNode begins to drain a node and, if asked to, waits for the end.
+func (a *App) drainNode(cmd *cobra.Command, id, heir string, wait, remove bool) error {
+	n, err := a.setNode(cmd, id, "draining", heir, remove)
+	switch {
+	case err != nil:
+		return err
+	case wait:
+		return a.awaitDrain(cmd.Context(), fmt.Sprint("node ", n.Id), []uint32{n.Id}, remove)
+	case remove && !n.Remove && n.State != "removed":
+		a.Hint("this server runs an older release, so remove the node yourself once it is drained")
 	}
-	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		tick := time.NewTicker(time.Second)
-		defer tick.Stop()
-		said := ""
-		for {
-			text, done, err := drained(ctx, c, n.Id)
+	a.Hint("node %d is draining; \"atoll node ls\" shows the progress", n.Id)
+	return nil
+}
+
+// awaitDrain shows the progress of some nodes' drain until it ends. what names them.
+func (a *App) awaitDrain(ctx context.Context, what string, ids []uint32, remove bool) error {
+	return a.Work(ctx, func(ctx context.Context, c *api.Client) error {
+		for said := ""; ; {
+			text, done, err := drained(ctx, c, what, ids)
 			if err != nil {
 				return err
 			}
@@ -157,40 +212,50 @@ func (a *App) drainNode(cmd *cobra.Command, id, heir string, wait bool) error {
 				said = text
 			}
 			if done {
-				return nil
+				break
 			}
-			select {
-			case <-tick.C:
-			case <-ctx.Done():
-				return ctx.Err()
+			if err := retry.Sleep(ctx, time.Second); err != nil {
+				return err
 			}
 		}
+		if !remove {
+			return nil
+		}
+		for _, id := range ids { // The leader may not have done so yet, or run an older release.
+			if _, err := c.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: id, State: "removed"}); err != nil {
+				return err
+			}
+		}
+		a.Hint("%s is removed", what)
+		return nil
 	})
 }
 
-// drained tells how far a node is with being drained.
-func drained(ctx context.Context, c *api.Client, id uint32) (text string, done bool, err error) {
+// drained tells how far some nodes are with being drained.
+func drained(ctx context.Context, c *api.Client, what string, ids []uint32) (text string, done bool, err error) {
 	r, err := c.Cluster.ListNodes(ctx, &atollv1.ListNodesRequest{})
 	if err != nil {
 		return "", false, err
 	}
 	var left, rate int64
-	var node *atollv1.Node
+	found, copysets := 0, 0
 	for _, n := range r.Nodes {
 		left, rate = left+n.CopyBytes, rate+n.CopyRate
-		if n.Id == id {
-			node = n
+		if !slices.Contains(ids, n.Id) {
+			continue
 		}
+		if n.State == "active" {
+			return "", false, fmt.Errorf("the drain of node %d was canceled: %w", n.Id, atoll.ErrConflict)
+		}
+		found, copysets = found+1, copysets+int(n.Copysets)
 	}
 	switch {
-	case node == nil:
-		return "", false, fmt.Errorf("node %d: %w", id, atoll.ErrNotExist)
-	case node.State == "active":
-		return "", false, fmt.Errorf("the drain of node %d was canceled: %w", id, atoll.ErrConflict)
-	case node.Copysets == 0:
-		return fmt.Sprintf("node %d is drained", id), true, nil
+	case found < len(ids):
+		return "", false, fmt.Errorf("%s: %w", what, atoll.ErrNotExist)
+	case copysets == 0:
+		return what + " is drained", true, nil
 	}
-	text = fmt.Sprintf("node %d: %s left, %s to copy", id, count(int(node.Copysets), "copyset"), client.FormatSize(left))
+	text = fmt.Sprintf("%s: %s left, %s to copy", what, count(copysets, "copyset"), client.FormatSize(left))
 	if rate > 0 {
 		text += fmt.Sprintf(", %s/s, %v", client.FormatSize(rate), (time.Duration(float64(left)/float64(rate)) * time.Second).Round(time.Second))
 	}

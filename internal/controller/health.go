@@ -168,7 +168,7 @@ func (h *judge) nodes() {
 	}
 	h.group(down, "node-down", "is down", "are down", `start its server and mount its disk; if it is lost: "atoll node remove NODE"`)
 	h.group(silent, "node-silent", "does not answer", "do not answer", `check the disk and the kernel's log, then restart its server; if the disk is bad: "atoll node remove NODE"`)
-	h.group(readOnly, "node-read-only", "is read-only after an I/O error", "are read-only after I/O errors", `replace the disk: "atoll node add DIR", "atoll node drain NODE --wait", "atoll node remove NODE"`)
+	h.group(readOnly, "node-read-only", "is read-only after an I/O error", "are read-only after I/O errors", `mount a new disk, and on its server: "atoll node replace NODE DIR"`)
 	h.group(full, "node-full", "is full", "are full", fixSpace)
 	h.group(draining, "node-draining", "is draining", "are draining", `"atoll node remove NODE" when it is empty, or "atoll node undrain NODE"`)
 	h.group(damaged, "scrub-damage", "has damaged replicas that could not be repaired yet", "have damaged replicas that could not be repaired yet", `"atoll verify" repairs what it can and names the media that are affected`)

@@ -41,30 +41,54 @@ func Repairs(st *catalog.State, now time.Time, after time.Duration) (out Repair)
 // MayDrain returns why the copies of a node cannot be taken over by others, or
 // nil. It judges by the state at hand; nothing is lost if it is wrong.
 func MayDrain(st *catalog.State, id, heir atoll.NodeID) error {
-	n, is := st.Nodes[id]
-	if !is {
+	if _, is := st.Nodes[id]; !is {
 		return fmt.Errorf("drain node %v: %w", id, atoll.ErrNotExist)
 	}
 	if h, is := st.Nodes[heir]; heir != 0 && (!is || !takes(h) || heir == id) {
 		return fmt.Errorf("drain node %v: node %v cannot replace it: %w", id, heir, atoll.ErrInvalid)
 	}
-	var room int64
+	if err := mayLeave(st, []atoll.NodeID{id}); err != nil {
+		return fmt.Errorf("drain node %v: %w", id, err)
+	}
+	return nil
+}
+
+// HostNodes returns the nodes of a host that are not removed, in ascending order.
+func HostNodes(st *catalog.State, host string) []atoll.NodeID {
+	return slices.DeleteFunc(sortedNodes(st), func(id atoll.NodeID) bool {
+		return st.Nodes[id].Host != host || st.Nodes[id].State == catalog.NodeRemoved
+	})
+}
+
+// MayDrainHost is MayDrain for all nodes of a host together.
+func MayDrainHost(st *catalog.State, host string) error {
+	if err := mayLeave(st, HostNodes(st, host)); err != nil {
+		return fmt.Errorf("drain host %s: %w", host, err)
+	}
+	return nil
+}
+
+// mayLeave checks that the other nodes are enough, in number and free space, for what some nodes hold.
+func mayLeave(st *catalog.State, ids []atoll.NodeID) error {
+	leaves := func(id atoll.NodeID) bool { return slices.Contains(ids, id) }
+	var free, used int64
 	others := 0
-	for _, o := range st.Nodes {
-		if o.ID != id && takes(o) {
+	for _, n := range st.Nodes {
+		if leaves(n.ID) {
+			used += n.Report.Total - n.Report.Free - n.Report.Stray
+		} else if takes(n) {
 			others++
-			room += o.Report.Free
+			free += n.Report.Free
 		}
 	}
 	for _, set := range st.Copysets {
-		if slices.Contains(set.Nodes, id) && len(set.Nodes) > others {
-			return fmt.Errorf("drain node %v: there are copysets of %d nodes, and only %d other nodes accept data; add a node first: %w",
-				id, len(set.Nodes), others, atoll.ErrUnavailable)
+		if slices.ContainsFunc(set.Nodes, leaves) && len(set.Nodes) > others {
+			return fmt.Errorf("there are copysets of %d nodes, and only %d other nodes accept data; add a node first: %w",
+				len(set.Nodes), others, atoll.ErrUnavailable)
 		}
 	}
-	if used := n.Report.Total - n.Report.Free - n.Report.Stray; n.Up && used > room/10*9 {
-		return fmt.Errorf("drain node %v: it holds %s, the other nodes have %s free; add a node first: %w",
-			id, atoll.FormatSize(used), atoll.FormatSize(room), atoll.ErrNoSpace)
+	if used > free/10*9 {
+		return fmt.Errorf("it holds %s, the other nodes have %s free; add a node first: %w", atoll.FormatSize(used), atoll.FormatSize(free), atoll.ErrNoSpace)
 	}
 	return nil
 }

@@ -74,6 +74,11 @@ func (c *Controller) carryOut(ctx context.Context, p repairPlan) error {
 		}
 		c.log.InfoContext(ctx, "node changed", "node", n.ID, "up", !gone(n))
 	}
+	for _, id := range p.Remove {
+		if err := c.cat.RemoveDrained(ctx, id); err != nil {
+			return err
+		}
+	}
 	for _, m := range p.Cancel {
 		_, err := c.cat.CancelMove(ctx, m.set, m.id)
 		if err != nil && !errors.Is(err, atoll.ErrConflict) {

@@ -48,6 +48,7 @@ type repairPlan struct {
 	Cancel []cancelMove
 	Down   []catalog.Node // down, or up again, and not noted so
 	Stuck  []atoll.CopysetID
+	Remove []atoll.NodeID // These nodes are drained and were to be removed then.
 }
 
 // planRepair decides which members of copysets are to be replaced by which
@@ -57,6 +58,9 @@ func planRepair(st *catalog.State, now time.Time, after time.Duration) repairPla
 	for _, n := range r.nodes {
 		if n.State != catalog.NodeRemoved && (gone(n) == n.Down.IsZero() || n.Down.Sub(now) > clockSlack) {
 			r.out.Down = append(r.out.Down, n)
+		}
+		if n.State == catalog.NodeDraining && n.Remove && r.member[n.ID]+r.incoming[n.ID] == 0 {
+			r.out.Remove = append(r.out.Remove, n.ID)
 		}
 	}
 	var wants []want

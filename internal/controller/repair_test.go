@@ -466,3 +466,25 @@ func TestDownInTheFuture(t *testing.T) {
 		}
 	}
 }
+
+func TestDrainHostAndRemove(t *testing.T) {
+	st := cluster(4)
+	set(st, 1, 1, 2, 3)
+	change(st, 4, func(n *catalog.Node) { n.Host = "h3" })
+	if err := MayDrainHost(st, "h3"); !errors.Is(err, atoll.ErrUnavailable) {
+		t.Errorf("the only spare node is on the same host: %v", err)
+	}
+	if err := MayDrainHost(st, "h1"); err != nil {
+		t.Error(err)
+	}
+	for _, id := range []atoll.NodeID{3, 4} {
+		change(st, id, func(n *catalog.Node) { n.State, n.Remove = catalog.NodeDraining, true })
+	}
+	if got := planRepair(st, noon, 0).Remove; !slices.Equal(got, []atoll.NodeID{4}) {
+		t.Errorf("nodes %v are removed, and only 4 is empty", got)
+	}
+	change(st, 4, func(n *catalog.Node) { n.Remove = false })
+	if got := planRepair(st, noon, 0).Remove; len(got) > 0 {
+		t.Errorf("nodes %v are removed unasked", got)
+	}
+}

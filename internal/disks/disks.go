@@ -107,7 +107,7 @@ func New(o Options) *Set {
 }
 
 // OpenAll opens every disk that has a node, formats those that are new, and watches all of them until Close.
-// A directory whose node is missing is opened when the node reappears.
+// A directory whose node is missing or does not open is tried again later.
 func (d *Set) OpenAll(ctx context.Context) (err error) {
 	paths := d.opts.Paths
 	seen := map[string]bool{}
@@ -121,20 +121,9 @@ func (d *Set) OpenAll(ctx context.Context) (err error) {
 	if d.History, err = loadDiskHistory(d.dataDir.Path(DiskHistoryFile)); err != nil {
 		return err
 	}
-	var blank []string
-	for _, p := range paths {
-		if isBlank(p) {
-			blank = append(blank, p)
-			continue
-		}
-		_, err := d.open(ctx, p, false)
-		if errors.Is(err, atoll.ErrIdentity) && d.onlyAdded(p) {
-			d.log.Warn("added disk dropped: it belongs to another cluster, or its node was removed", "path", p, "err", err)
-			err = d.forgetAdded(p)
-		}
-		if err != nil {
-			return fmt.Errorf("disk %s: %w", p, err)
-		}
+	blank, err := d.openUsed(ctx, paths)
+	if err != nil {
+		return err
 	}
 	if err := d.openBlank(ctx, blank); err != nil {
 		return err
@@ -222,6 +211,9 @@ func (d *Set) serve(ctx context.Context, k *Disk, format bool) (err error) {
 			return fmt.Errorf("it is node %d, which is served from %s: %w", other.Record.ID, other.Path, atoll.ErrBusy)
 		}
 	}
+	if err := d.checkBeforeRegistering(k); err != nil {
+		return err
+	}
 	if err := d.registerOne(ctx, k); err != nil {
 		return err
 	}
@@ -236,7 +228,7 @@ func (d *Set) serve(ctx context.Context, k *Disk, format bool) (err error) {
 		}
 	}
 	if err != nil {
-		return errors.Join(err, d.cat.WithdrawNode(ctx, d.session(), k.Record.ID))
+		return errors.Join(fmt.Errorf("%w: %w", errNoStart, err), d.cat.WithdrawNode(ctx, d.session(), k.Record.ID))
 	}
 	return nil
 }
@@ -253,11 +245,7 @@ func (d *Set) registerOne(ctx context.Context, k *Disk) (err error) {
 
 // start opens the node of a registered disk and offers it to this process.
 func (d *Set) start(k *Disk) error {
-	n, err := node.Open(node.Options{
-		FS: k.fs, Cluster: d.opts.Cluster, Node: k.Record.ID, Limit: d.opts.DiskLimit, Spare: d.opts.Spare,
-		NoPrewrite: d.opts.Spare == 0, SharedFlush: k.shared, Committer: d.committer(k), Background: d.opts.Background,
-		Indexes: d.opts.Memory.Share(budget.SegmentIndexes), Log: d.log, Metrics: d.opts.Metrics,
-	})
+	n, err := d.openNode(k, k.Record.ID)
 	if err != nil {
 		return err
 	}
@@ -266,6 +254,14 @@ func (d *Set) start(k *Disk) error {
 	d.mu.Unlock()
 	d.nodes.AddLocal(k.Record.ID, n)
 	return nil
+}
+
+func (d *Set) openNode(k *Disk, id atoll.NodeID) (*node.Node, error) {
+	return node.Open(node.Options{
+		FS: k.fs, Cluster: d.opts.Cluster, Node: id, Limit: d.opts.DiskLimit, Spare: d.opts.Spare,
+		NoPrewrite: d.opts.Spare == 0, SharedFlush: k.shared, Committer: d.committer(k), Background: d.opts.Background,
+		Indexes: d.opts.Memory.Share(budget.SegmentIndexes), Log: d.log, Metrics: d.opts.Metrics,
+	})
 }
 
 // committer returns the committer that the disks on k's file system share, or nil if k needs its own, as in a
@@ -292,8 +288,7 @@ func (d *Set) Register(ctx context.Context) error {
 		}
 		if err := d.registerOne(ctx, k); err != nil {
 			if errors.Is(err, atoll.ErrIdentity) && d.cat.State().Nodes[k.Record.ID].State == catalog.NodeRemoved {
-				d.log.Warn("disk no longer served: its node was removed; remove it from the configuration", "node", k.Record.ID, "path", k.Path)
-				continue
+				continue // The watcher drops the disk.
 			}
 			return err
 		}
@@ -459,20 +454,23 @@ func deviceOf(path string) uint64 {
 	return 0
 }
 
-// Close stops every node cleanly.
+// Close stops every node. A disk that fails meanwhile does not fail the stop: its node recovers
+// at the next start, as after a crash.
 func (d *Set) Close() error {
 	d.stopWatch()
 	d.watcher.Wait()
-	var errs []error
 	for _, k := range d.List() {
 		d.nodes.RemoveLocal(k.Record.ID)
-		if k.Node != nil {
-			k.Node.Resume()
-			errs = append(errs, k.Node.Close())
+		if k.Node == nil {
+			continue
+		}
+		k.Node.Resume()
+		if err := k.Node.Close(); err != nil {
+			d.log.Error("node not stopped cleanly; check its disk", "node", k.Record.ID, "path", k.Path, "err", err)
 		}
 	}
 	d.reads.Close()
-	return errors.Join(errs...)
+	return nil
 }
 
 // Inject applies a fault to a node, for commands such as "atoll demo kill 3".

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -32,6 +33,8 @@ type Missing struct {
 	node  atoll.NodeID // node is the node that the disk held, or 0 if unknown.
 	err   error        // err says why the disk's node does not open; it is nil if there is no node.
 	retry time.Time    // retry is the time of the next attempt to open the disk.
+	// probe, unless nil, closes when a disk that hung at the start answers.
+	probe <-chan struct{}
 }
 
 // diskStamp identifies the files that make a directory a node.
@@ -72,7 +75,9 @@ func (d *Set) openBlank(ctx context.Context, paths []string) error {
 		case seen || d.onlyAdded(path) || d.unaccounted(st, path):
 			d.log.Error(`disk is missing or empty and was not formatted; mount it, or run "atoll node add" if it is new`, "path", path, "node", held)
 			d.setMissing(path, Missing{node: held})
-			err = d.History.record(path, held) // The disk stays missing when the lost node is removed.
+			if err := d.History.record(path, held); err != nil { // The disk stays missing when the lost node is removed.
+				d.log.Warn("disk not recorded in the data directory", "path", path, "err", err)
+			}
 		default:
 			if _, err = d.open(ctx, path, true); err == nil {
 				d.log.Info("new disk formatted", "path", path)
@@ -127,26 +132,45 @@ func (d *Set) spelling(path string) (string, bool) {
 	return path, false
 }
 
-// watch stops the nodes whose directories vanish, and starts those that appear.
+// watch stops the nodes that are removed or whose directories vanish, and starts those that appear.
 func (d *Set) watch(ctx context.Context) {
 	for range retry.Every(ctx, diskWatchEvery) {
 		for _, k := range d.List() {
-			if err := k.stamp.check(k.Path); err != nil {
-				d.drop(k, err)
+			if d.removed(k.Record.ID) {
+				d.log.Info("disk released: its node was removed", "node", k.Record.ID, "path", k.Path)
+				d.drop(k)
+			} else if err := k.stamp.check(k.Path); err != nil {
+				d.log.Error("disk vanished and its node was stopped; mount it again, or replace it", "node", k.Record.ID, "path", k.Path, "err", err)
+				d.drop(k)
 			}
 		}
 		d.withdraw(ctx)
 		for path, m := range d.Missing() {
-			d.await(ctx, path, m)
+			if inSettings := slices.Contains(d.opts.Paths, path) && !d.onlyAdded(path); d.removed(m.node) && !inSettings {
+				d.forget(path)
+			} else {
+				d.await(ctx, path, m)
+			}
 		}
 	}
 }
 
-// drop stops the node of a directory that is gone. Its open files would go on taking
+// forget gives up a directory that was added to a running server, and whose node is removed.
+func (d *Set) forget(path string) {
+	d.changing.Lock() // The lock keeps Add from giving the directory a new node meanwhile.
+	defer d.changing.Unlock()
+	if _, still := d.Missing()[path]; !still || d.forgetAdded(path) != nil { // The next round retries.
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.mu.missing, path)
+}
+
+// drop stops a node and releases its directory. If that is gone, its open files would go on taking
 // writes that no restart finds.
-func (d *Set) drop(k *Disk, cause error) {
+func (d *Set) drop(k *Disk) {
 	d.changing.Lock()
-	d.log.Error("disk vanished and its node was stopped; mount it again, or replace it", "node", k.Record.ID, "path", k.Path, "err", cause)
 	d.mu.Lock()
 	delete(d.mu.disks, k.Record.ID)
 	d.mu.missing[k.Path] = Missing{node: k.Record.ID}
@@ -175,6 +199,8 @@ func (d *Set) withdraw(ctx context.Context) {
 // await opens a missing disk if it is back.
 func (d *Set) await(ctx context.Context, path string, m Missing) {
 	switch {
+	case m.probe != nil && !ended(m.probe):
+		return
 	case isBlank(path):
 		m.err = nil
 	case time.Now().Before(m.retry):
@@ -205,19 +231,24 @@ func (d *Set) Problems(st *catalog.State, host string) (out []catalog.Problem) {
 			Fix:  fmt.Sprintf(`mount it; if it is a new disk, on %s: "atoll node add %s"`, host, path),
 		}
 		n, known := st.Nodes[m.node]
-		if known {
+		moved := n.Up && n.Process != d.session().ID()
+		if known && (!n.Up || moved) { // Otherwise the node is served here from another directory.
 			p.Text = fmt.Sprintf("disk %s on %s is missing or empty; it held node %d", path, host, m.node)
-		}
-		switch {
-		case known && (n.State == catalog.NodeRemoved || n.Up && n.Process != d.session().ID()):
-			p.Severity = catalog.SeverityNote
-			p.Fix = fmt.Sprintf(`remove it from the server's settings, or format it, on %s: "atoll node add %s"`, host, path)
-		case known:
-			p.Fix += fmt.Sprintf(`, then "atoll node remove %d"`, m.node)
+			p.Fix = fmt.Sprintf(`mount it; if it is a new disk, on %s: "atoll node replace %d %s"`, host, m.node, path)
 		}
 		if m.err != nil {
 			p.Text = fmt.Sprintf("disk %s on %s cannot be opened: %v", path, host, m.err)
-			p.Fix = fmt.Sprintf(`mount the right disk there; or an empty one, and on %s: "atoll node add %s"`, host, path)
+			p.Fix = strings.Replace(p.Fix, "mount it", "repair it, or mount the right disk there", 1)
+		}
+		if n.State == catalog.NodeRemoved || moved && m.err == nil {
+			p.Severity = catalog.SeverityNote
+			p.Fix = fmt.Sprintf(`remove it from the server's settings, or add an empty disk there, on %s: "atoll node add %s"`, host, path)
+		}
+		if n.State == catalog.NodeRemoved {
+			if !slices.Contains(d.opts.Configured, path) {
+				continue // No setting names the directory, so there is nothing to do.
+			}
+			p.Text = fmt.Sprintf("disk %s on %s is unused: its node %d was removed", path, host, m.node)
 		}
 		out = append(out, p)
 	}

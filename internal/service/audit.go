@@ -60,6 +60,10 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 		}
 	case *atollv1.FinalizeUpgradeRequest:
 		c.What = fmt.Sprint("finalize the upgrade at format level ", response[atollv1.FinalizeUpgradeResponse](c).GetLevel())
+	case *atollv1.DrainHostRequest:
+		if q.Cancel {
+			c.What = "undrain host"
+		}
 	case *atollv1.SetNodeRequest:
 		return []catalog.Event{{Kind: "call", Text: "set node to " + q.State, Object: fmt.Sprintf("node %d", q.Id)}}
 	}

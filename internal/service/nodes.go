@@ -15,6 +15,8 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // SetNode implements api.Backend.
@@ -38,7 +40,12 @@ func (b *Backend) SetNode(ctx context.Context, r *atollv1.SetNodeRequest) (*atol
 	default:
 		return nil, fmt.Errorf("state %q: want active, draining or removed: %w", r.State, atoll.ErrInvalid)
 	}
-	if err := b.cat.SetNode(ctx, id, state, atoll.NodeID(r.Heir)); err != nil {
+	if state == catalog.NodeDraining {
+		err = b.cat.DrainNode(ctx, id, atoll.NodeID(r.Heir), r.Remove)
+	} else {
+		err = b.cat.SetNodeState(ctx, id, state)
+	}
+	if err != nil {
 		return nil, err
 	}
 	b.log.Info("node set", "node", id, "state", state, "heir", r.Heir)
@@ -56,6 +63,12 @@ func (b *Backend) AddDisk(ctx context.Context, r *atollv1.AddDiskRequest) (*atol
 	id, err := b.disks.Add(ctx, r.Path)
 	if err != nil {
 		return nil, err
+	}
+	// The caller may name the node as a replacement next, which needs its first report.
+	for end := time.Now().Add(disks.ReportTimeout); b.cat.State().Nodes[id].Report.At.IsZero() && time.Now().Before(end); {
+		if err := retry.Sleep(ctx, 10*time.Millisecond); err != nil {
+			return nil, err
+		}
 	}
 	return b.node(ctx, id)
 }
@@ -79,7 +92,7 @@ func moves(st *catalog.State, nodes []*atollv1.Node) {
 	for _, m := range nodes {
 		n := st.Nodes[atoll.NodeID(m.Id)]
 		byID[n.ID] = m
-		m.StrayBytes, m.Heir = n.Report.Stray, uint32(n.Heir)
+		m.StrayBytes, m.Heir, m.Remove = n.Report.Stray, uint32(n.Heir), n.Remove
 		if !n.Down.IsZero() {
 			m.DownSince = timestamppb.New(n.Down)
 		}

@@ -54,6 +54,8 @@ func allRPCs() []rpc {
 		{procedure: rpcs.ClusterServiceCreateTokenProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceFinalizeUpgradeProcedure, who: admins},
 
+		{procedure: rpcs.HostServiceDrainHostProcedure, who: admins},
+
 		{procedure: rpcs.MemberServiceListControllersProcedure, who: admins},
 		{procedure: rpcs.MemberServiceAddControllerProcedure, who: admins},
 		{procedure: rpcs.MemberServiceRemoveControllerProcedure, who: admins},

@@ -36,6 +36,8 @@ const _ = connect.IsAtLeastVersion1_13_0
 const (
 	// ClusterServiceName is the fully-qualified name of the ClusterService service.
 	ClusterServiceName = "atoll.v1.ClusterService"
+	// HostServiceName is the fully-qualified name of the HostService service.
+	HostServiceName = "atoll.v1.HostService"
 	// MemberServiceName is the fully-qualified name of the MemberService service.
 	MemberServiceName = "atoll.v1.MemberService"
 	// VolumeServiceName is the fully-qualified name of the VolumeService service.
@@ -98,6 +100,8 @@ const (
 	// ClusterServiceFinalizeUpgradeProcedure is the fully-qualified name of the ClusterService's
 	// FinalizeUpgrade RPC.
 	ClusterServiceFinalizeUpgradeProcedure = "/atoll.v1.ClusterService/FinalizeUpgrade"
+	// HostServiceDrainHostProcedure is the fully-qualified name of the HostService's DrainHost RPC.
+	HostServiceDrainHostProcedure = "/atoll.v1.HostService/DrainHost"
 	// MemberServiceListControllersProcedure is the fully-qualified name of the MemberService's
 	// ListControllers RPC.
 	MemberServiceListControllersProcedure = "/atoll.v1.MemberService/ListControllers"
@@ -787,6 +791,84 @@ func (UnimplementedClusterServiceHandler) ParseQuantity(context.Context, *atollv
 
 func (UnimplementedClusterServiceHandler) FinalizeUpgrade(context.Context, *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.FinalizeUpgrade is not implemented"))
+}
+
+// HostServiceClient is a client for the atoll.v1.HostService service.
+type HostServiceClient interface {
+	// DrainHost drains all nodes of a host, or cancels that. It is refused if the other
+	// hosts cannot take the data.
+	DrainHost(context.Context, *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error)
+}
+
+// NewHostServiceClient constructs a client for the atoll.v1.HostService service. By default, it
+// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
+// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
+// connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewHostServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) HostServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	hostServiceMethods := atollv1.File_atoll_proto.Services().ByName("HostService").Methods()
+	return &hostServiceClient{
+		drainHost: connect.NewClient[atollv1.DrainHostRequest, atollv1.DrainHostResponse](
+			httpClient,
+			baseURL+HostServiceDrainHostProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("DrainHost")),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// hostServiceClient implements HostServiceClient.
+type hostServiceClient struct {
+	drainHost *connect.Client[atollv1.DrainHostRequest, atollv1.DrainHostResponse]
+}
+
+// DrainHost calls atoll.v1.HostService.DrainHost.
+func (c *hostServiceClient) DrainHost(ctx context.Context, req *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error) {
+	response, err := c.drainHost.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// HostServiceHandler is an implementation of the atoll.v1.HostService service.
+type HostServiceHandler interface {
+	// DrainHost drains all nodes of a host, or cancels that. It is refused if the other
+	// hosts cannot take the data.
+	DrainHost(context.Context, *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error)
+}
+
+// NewHostServiceHandler builds an HTTP handler from the service implementation. It returns the path
+// on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	hostServiceMethods := atollv1.File_atoll_proto.Services().ByName("HostService").Methods()
+	hostServiceDrainHostHandler := connect.NewUnaryHandlerSimple(
+		HostServiceDrainHostProcedure,
+		svc.DrainHost,
+		connect.WithSchema(hostServiceMethods.ByName("DrainHost")),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/atoll.v1.HostService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case HostServiceDrainHostProcedure:
+			hostServiceDrainHostHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedHostServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedHostServiceHandler struct{}
+
+func (UnimplementedHostServiceHandler) DrainHost(context.Context, *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.DrainHost is not implemented"))
 }
 
 // MemberServiceClient is a client for the atoll.v1.MemberService service.

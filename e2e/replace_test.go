@@ -1,0 +1,72 @@
+package e2e_test
+
+import (
+	"os"
+	"strconv"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/tiertest"
+)
+
+// Under load, a working disk and a dead one are replaced and a host is drained, each by one command.
+// The old disks stay in the settings, and the cluster comes back whole after all its servers are killed.
+func TestReplaceDisksThenKillAll(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	c := &cluster{t: t}
+	first, second, third := c.join("controller,node,gateway"), c.join("controller,node"), c.join("controller,node")
+	c.healthy(first, 3)
+	uri := first.create("disk", "16M")
+	h := newHistory(t, 16<<20)
+	l := startLoad(h, false, dialer(uri))
+
+	working, dead := strconv.Itoa(c.id(second)), strconv.Itoa(c.id(third))
+	second.refuses(3, "node 99", "node", "replace", "99", tempDir(t))
+	second.refuses(2, "itself", "node", "replace", working, second.dir+"/disk")
+	second.atoll("node", "replace", working, tempDir(t), "--wait")
+	if err := os.Rename(third.dir+"/disk", third.dir+"/dead"); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(third.dir+"/disk", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	c.awaitUp(third, 2)
+	third.atoll("node", "replace", dead, third.dir+"/disk", "--wait")
+
+	first.refuses(7, "add a node first", "host", "drain", "host1")
+	first.refuses(3, "host1, host2, host3", "host", "drain", "host9")
+	first.atoll("node", "add", tempDir(t))
+	c.join("node")
+	c.healthy(first, 5)
+	first.atoll("host", "drain", "host1", "--remove", "--wait")
+	if err := l.stop(); err != nil || l.broken.Load() > 0 {
+		t.Fatalf("%d errors: %v", l.broken.Load(), err)
+	}
+	before := first.atoll("volume", "export", "disk", "-")
+
+	for _, s := range c.all {
+		s.kill()
+	}
+	for _, s := range c.all { // None is ready before a majority of the controllers runs.
+		s.spawn()
+	}
+	c.healthy(first, 3)
+	if first.atoll("volume", "export", "disk", "-") != before {
+		t.Error("the volume has changed")
+	}
+	first.atoll("volume", "check", "disk", "--read")
+}
+
+// awaitUp waits until so many nodes are up.
+func (c *cluster) awaitUp(s *server, want int) {
+	c.t.Helper()
+	eventually(c.t, strconv.Itoa(want)+" nodes are up", func() bool {
+		up := 0
+		for _, n := range s.nodes() {
+			if n.Up {
+				up++
+			}
+		}
+		return up == want
+	})
+}

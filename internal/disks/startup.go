@@ -1,0 +1,139 @@
+package disks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/node"
+)
+
+// A server that has had a node starts whatever became of its disks, because it may be a controller that
+// the quorum needs. Only its first start fails for a disk: then the likely cause is a wrong setting, or
+// a data directory that is not mounted.
+
+// probeTimeout is how long a start waits for disks that do not answer.
+const probeTimeout = 5 * time.Second
+
+var (
+	errNoAnswer = errors.New("it does not answer")
+	errNoStart  = errors.New("its node does not start")
+)
+
+// openUsed opens the directories that hold a node, and returns those that are blank.
+func (d *Set) openUsed(ctx context.Context, paths []string) (blank []string, err error) {
+	established := d.hasServed()
+	var hung map[string]<-chan struct{}
+	if established {
+		hung = probeAll(ctx, paths)
+	}
+	for _, path := range paths {
+		m := Missing{node: d.History.Nodes[path], probe: hung[path]}
+		var k *Disk
+		switch {
+		case m.probe != nil:
+			m.err = errNoAnswer
+		case isBlank(path):
+			blank = append(blank, path)
+		default:
+			k, m.err = d.open(ctx, path, false)
+		}
+		switch {
+		case m.err == nil:
+		case !established || ctx.Err() != nil || catalogFailed(m.err):
+			return nil, fmt.Errorf("disk %s: %w", path, m.err)
+		case k != nil:
+			d.log.Warn("first report of a node failed; retrying", "node", k.Record.ID, "err", m.err)
+		case d.removed(m.node):
+			d.log.Info("disk not served: its node was removed", "path", path, "node", m.node)
+			d.setMissing(path, m)
+		default:
+			d.log.Error("disk cannot be opened, so the server runs without it; repair or replace it", "path", path, "node", m.node, "err", m.err)
+			d.setMissing(path, m)
+		}
+	}
+	return blank, nil
+}
+
+// hasServed reports whether this server has ever had a node.
+func (d *Set) hasServed() bool {
+	for _, n := range d.cat.State().Nodes {
+		if n.Member == d.dataDir.ID() {
+			return true
+		}
+	}
+	return len(d.History.Nodes) > 0
+}
+
+// catalogFailed reports whether an error of open comes from the catalog rather than the disk.
+func catalogFailed(err error) bool {
+	return member.Unreached(err) || errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrFenced)
+}
+
+func (d *Set) removed(id atoll.NodeID) bool {
+	return d.cat.State().Nodes[id].State == catalog.NodeRemoved
+}
+
+// probeAll reads each directory's identity, and returns the reads that have not ended within probeTimeout.
+// Their channels close when they do. Nothing interrupts a call to a hung disk, so Close does not wait for them.
+func probeAll(ctx context.Context, paths []string) map[string]<-chan struct{} {
+	probes := map[string]<-chan struct{}{}
+	for _, path := range paths {
+		done := make(chan struct{})
+		probes[path] = done
+		go func() {
+			defer close(done)
+			if f, err := os.Open(filepath.Join(path, node.IdentityFile)); err == nil { // Opening the disk reports any error.
+				_, _ = f.Read(make([]byte, 1))
+				_ = f.Close()
+			}
+		}()
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	for path, done := range probes {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+		if ended(done) {
+			delete(probes, path)
+		}
+	}
+	return probes
+}
+
+func ended(probe <-chan struct{}) bool {
+	select {
+	case <-probe:
+		return true
+	default:
+		return false
+	}
+}
+
+// checkBeforeRegistering refuses the disk of a removed node, and one whose node still does not start.
+// A registered node counts as up, so each failed attempt would put off its repair.
+func (d *Set) checkBeforeRegistering(k *Disk) error {
+	if d.removed(k.id.Node) {
+		return api.WithHint(fmt.Errorf("it holds node %d, which was removed from the cluster: %w", k.id.Node, atoll.ErrIdentity), "to use the disk again, empty it first")
+	}
+	if !errors.Is(d.Missing()[k.Path].err, errNoStart) {
+		return nil
+	}
+	n, err := d.openNode(k, k.id.Node)
+	if err == nil {
+		err = n.Close()
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNoStart, err)
+	}
+	return nil
+}
