@@ -30,6 +30,7 @@ type State struct {
 	Restored     *Restored            // the metadata come from a backup; nil once they were compared with the nodes
 	Generation   int64                // Each restore raises it.
 	Fullness     Fullness             // who may add nothing to the catalog
+	Maintenance  Maintenance          // These hosts are in maintenance.
 	Rev          int64                // of the last change seen
 
 	Remotes      map[string]Remote            // by name
@@ -264,6 +265,9 @@ func (v *view) set(r *raw, kv KeyValue) error {
 		err := decode(kv, &r)
 		v.Restored = &r
 		return err
+	case key == keyMaintenance:
+		v.Maintenance = nil // Earlier states share the old map.
+		return decode(kv, &v.Maintenance)
 	case key == keyGeneration:
 		return decode(kv, &v.Generation)
 	case key == keyFull:

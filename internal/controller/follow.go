@@ -103,7 +103,7 @@ func FollowTarget(st *catalog.State, here atoll.UUID, member string, rec catalog
 	}
 	hasKey := !rec.Encrypted() || slices.Contains(to.Keys, rec.Key.KeyID())
 	capable := hasKey && to.Level >= followLevel && slices.Contains(to.Roles, gatewayRole)
-	return to, capable && to.ID != here && healthy(st, to) && healthy(st, st.Processes[here])
+	return to, capable && to.ID != here && !leaving(st, to) && healthy(st, to) && healthy(st, st.Processes[here])
 }
 
 // healthy reports whether a server is running, has no broken link or critical problem, and can write to its disks.

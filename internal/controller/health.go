@@ -48,6 +48,7 @@ func Health(st *catalog.State) Summary {
 	h.defects()
 	h.mirrors()
 	h.upgrade()
+	h.maintenance()
 	if st.Leaders[office].IsZero() {
 		h.add(degraded, "no-leader", `start a server with the controller role ("atoll controller ls")`, "no controller is elected")
 	}

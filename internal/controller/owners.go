@@ -11,8 +11,8 @@ import (
 // Which server is to have a medium open. It is where it was asked for, unless that server
 // has much more to do than another, so that owners do not move for little:
 //
-//	O1  Gateways get them. Those that are about to stop, or are worse connected than
-//	    another, get none, and those whose own disks are all full only when all are like that.
+//	O1  Gateways get them. Those that are about to stop, in maintenance, or worse connected
+//	    than another, get none, and those whose own disks are all full only when all are like that.
 //	O2  A server has too much when its media get more than twice as many requests a second
 //	    as those of the least busy one, and evenWork more.
 //	O3  When that lasts, the server gives up one medium: the one after whose move the busier
@@ -29,7 +29,7 @@ const (
 func Place(st *catalog.State, here atoll.UUID) atoll.UUID {
 	best, ok := Heir(st, here, nil)
 	own, known := st.Processes[here]
-	if !ok || known && !own.Duty.Leaving && (cramped(st, here) <= cramped(st, best.ID)) && !tooMuch(own.Duty.Work, best.Duty.Work) {
+	if !ok || known && !leaving(st, own) && (cramped(st, here) <= cramped(st, best.ID)) && !tooMuch(own.Duty.Work, best.Duty.Work) {
 		return here
 	}
 	return best.ID
@@ -45,7 +45,7 @@ func Heir(st *catalog.State, here atoll.UUID, more map[atoll.UUID]int64) (catalo
 		if links.Outranked(p.ID) {
 			continue
 		}
-		if p.ID != here && p.API != "" && p.Wire != "" && !p.Duty.Leaving && slices.Contains(p.Roles, gatewayRole) {
+		if p.ID != here && p.API != "" && p.Wire != "" && !leaving(st, p) && slices.Contains(p.Roles, gatewayRole) {
 			all = append(all, p)
 		}
 	}
@@ -56,6 +56,11 @@ func Heir(st *catalog.State, here atoll.UUID, more map[atoll.UUID]int64) (catalo
 		return cmp.Or(cmp.Compare(cramped(st, a.ID), cramped(st, b.ID)), cmp.Compare(a.Duty.Work+more[a.ID], b.Duty.Work+more[b.ID]),
 			cmp.Compare(a.ID.String(), b.ID.String()))
 	}), true
+}
+
+// leaving reports whether a server is about to stop, or may do so at any time (O1).
+func leaving(st *catalog.State, p catalog.Process) bool {
+	return p.Duty.Leaving || st.Maintenance.Has(p.Host)
 }
 
 // cramped is 1 for a server with disks of which none takes anything, else 0.

@@ -194,10 +194,9 @@ func (r *repairer) downFor(n catalog.Node, d time.Duration) bool {
 // says that without it no redundancy is left.
 func (r *repairer) fate(id atoll.NodeID, alone bool) catalog.MoveReason {
 	n, is := r.st.Nodes[id]
+	overdue := r.downFor(n, r.after) || alone && r.downFor(n, min(r.after, urgent))
 	switch {
-	case !is || n.State == catalog.NodeRemoved || r.downFor(n, r.after):
-		return catalog.MoveLost
-	case alone && r.downFor(n, min(r.after, urgent)):
+	case !is || n.State == catalog.NodeRemoved || overdue && !r.st.Maintenance.Has(n.Host):
 		return catalog.MoveLost
 	case n.State == catalog.NodeDraining:
 		return catalog.MoveDrain

@@ -25,6 +25,9 @@ func (w *Worker) lead(ctx context.Context) {
 			w.opts.Fail(err) // The format level was raised while this server was cut off.
 			return
 		}
+		if err := w.expireHosts(ctx, time.Now()); err != nil && ctx.Err() == nil {
+			w.log.Warn("maintenance of a host not ended; retrying", "err", err)
+		}
 		if !w.leads() {
 			w.noteTrash(nil)
 			scarcity = Scarcity{}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -85,9 +86,7 @@ func (rt *Router) move(ctx context.Context, rec catalog.Medium, successor catalo
 func (rt *Router) LeaveAll() {
 	ctx, cancel := context.WithTimeout(context.Background(), mediaset.StopTimeout)
 	defer cancel()
-	id := rt.session().ID()
-	given := map[atoll.UUID]int64{}
-	if _, others := controller.Heir(rt.cat.State(), id, given); !others {
+	if _, others := controller.Heir(rt.cat.State(), rt.session().ID(), nil); !others {
 		return
 	}
 	notifyCtx, done := context.WithTimeout(ctx, successorWait)
@@ -95,6 +94,25 @@ func (rt *Router) LeaveAll() {
 		rt.log.Debug("others not told that this server leaves", "err", err)
 	}
 	done()
+	rt.handOverUsed(ctx)
+}
+
+// HandOverAll hands the media in use over to other servers, and closes the idle ones. It returns how
+// many it has handed over, and how many are still open here.
+func (rt *Router) HandOverAll(ctx context.Context) (moved, kept int) {
+	moved = rt.handOverUsed(ctx)
+	for _, o := range rt.volumes.Handles() {
+		if ctx.Err() != nil || o.InUse() || !rt.volumes.CloseID(ctx, o.ID()) {
+			kept++
+		}
+	}
+	return moved, kept
+}
+
+// handOverUsed moves the media in use to the least busy servers, and returns how many have arrived.
+func (rt *Router) handOverUsed(ctx context.Context) int {
+	id, given := rt.session().ID(), map[atoll.UUID]int64{}
+	var moved atomic.Int64
 	var wg sync.WaitGroup
 	for _, o := range rt.volumes.Handles() {
 		used := o.InUse()
@@ -105,9 +123,12 @@ func (rt *Router) LeaveAll() {
 		given[successor.ID] += o.Work() + 1
 		wg.Go(func() {
 			if _, err := rt.Move(ctx, o.Medium().Info(), successor, true); err != nil {
-				rt.log.Warn("medium not handed over; it is closed, and any server can open it", "medium", o.ID(), "err", err)
+				rt.log.Warn("medium not handed over; once it is closed, any server can open it", "medium", o.ID(), "err", err)
+				return
 			}
+			moved.Add(1)
 		})
 	}
 	wg.Wait()
+	return int(moved.Load())
 }

@@ -98,7 +98,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	}
 	s.worker = maintenance.New(maintenance.Options{
 		Catalog: s.cat, Nodes: s.nodes, Media: s.volumes, Quotas: s.quotas, Client: s.router.Client, Versions: s.control.Backend, StepAuthorities: s.membership.StepAuthorities,
-		Leads: s.leads, Note: s.events.Note, Fail: s.fail, Stopping: s.stopping, Log: s.log, Registry: s.reg,
+		Host: s.session().Process().Host, Leads: s.leads, Note: s.events.Note, Fail: s.fail, Stopping: s.stopping, Log: s.log, Registry: s.reg,
 		Keys: s.keys, RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, AutoFinalize: s.cfg.AutoFinalize || s.opts.Demo, Demo: s.opts.Demo,
 	})
 	s.wg.Go(func() { s.worker.Run(bg) })
@@ -121,7 +121,7 @@ func (s *Server) newControl() {
 	})
 	b := service.New(service.Options{
 		Catalog: s.cat, Media: s.volumes, Exports: s.exports, Quotas: s.quotas, Stats: s.stats,
-		Router: s.router, Disks: s.disks, Health: s.monitor, Auth: s.logins,
+		Router: s.router, Disks: s.disks, Health: s.monitor, Auth: s.logins, Voters: s.membership.Voters,
 		URLs: s.nbd.URLs, SharedURL: s.sharedURL, Redis: s.redis, Mounts: s.files, Settings: s.cfg.settingMessages, Session: s.session, Note: s.events.Note,
 		Keys: s.keys, KeySource: s.cfg.Key, Stopping: s.stopping, Group: &s.wg, Background: s.users, Log: s.log,
 		Node: s.cfg.has("node"), Gateway: s.cfg.has("gateway"), Replicas: s.cfg.Replicas, RepairFrom: s.cfg.RepairFrom, TrashKeep: s.cfg.TrashKeep,

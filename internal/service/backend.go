@@ -58,6 +58,8 @@ type Options struct {
 	Mounts ClientLister
 	// Settings lists the server's settings.
 	Settings func() []*atollv1.Setting
+	// Voters lists the servers whose etcd members vote.
+	Voters func(context.Context) ([]string, error)
 	// Session returns the server's present session.
 	Session func() *catalog.Session
 	// Note records an event.

@@ -56,6 +56,10 @@ func (b *Backend) moveVolumeHere(ctx context.Context, rec catalog.Medium, r *ato
 	if successor.Duty.Leaving {
 		return nil, fmt.Errorf("move %q: server %s is about to stop: %w", r.Name, successor.Host, atoll.ErrUnavailable)
 	}
+	if b.cat.State().Maintenance.Has(successor.Host) {
+		return nil, api.WithHint(fmt.Errorf("move %q: host %s is in maintenance: %w", r.Name, successor.Host, atoll.ErrBusy),
+			fmt.Sprintf(`"atoll host resume %s" ends it`, successor.Host))
+	}
 	if successor.ID == b.session().ID() { // The medium has no primary, or this server is its primary.
 		b.router.Hold(rec.ID)
 		return b.Volume(ctx, r.Name, true)

@@ -55,6 +55,9 @@ func allRPCs() []rpc {
 		{procedure: rpcs.ClusterServiceFinalizeUpgradeProcedure, who: admins},
 
 		{procedure: rpcs.HostServiceDrainHostProcedure, who: admins},
+		{procedure: rpcs.HostServiceStartMaintenanceProcedure, who: admins},
+		{procedure: rpcs.HostServiceEndMaintenanceProcedure, who: admins},
+		{procedure: rpcs.HostServiceHandOverMediaProcedure, who: admins},
 
 		{procedure: rpcs.MemberServiceListControllersProcedure, who: admins},
 		{procedure: rpcs.MemberServiceAddControllerProcedure, who: admins},

@@ -140,6 +140,310 @@ func (x *DrainHostResponse) GetNodes() []uint32 {
 	return nil
 }
 
+type StartMaintenanceRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	Duration      *durationpb.Duration   `protobuf:"bytes,2,opt,name=duration,proto3" json:"duration,omitempty"`            // from now; at most 24 h
+	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only check
+	Force         bool                   `protobuf:"varint,4,opt,name=force,proto3" json:"force,omitempty"`                 // start even if the cluster cannot spare the host
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartMaintenanceRequest) Reset() {
+	*x = StartMaintenanceRequest{}
+	mi := &file_atoll_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartMaintenanceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartMaintenanceRequest) ProtoMessage() {}
+
+func (x *StartMaintenanceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartMaintenanceRequest.ProtoReflect.Descriptor instead.
+func (*StartMaintenanceRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *StartMaintenanceRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *StartMaintenanceRequest) GetDuration() *durationpb.Duration {
+	if x != nil {
+		return x.Duration
+	}
+	return nil
+}
+
+func (x *StartMaintenanceRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *StartMaintenanceRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+type StartMaintenanceResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Until         *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=until,proto3" json:"until,omitempty"`
+	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`                        // what the host's absence costs, and what was not handed over
+	HandedOver    int32                  `protobuf:"varint,3,opt,name=handed_over,json=handedOver,proto3" json:"handed_over,omitempty"` // media
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartMaintenanceResponse) Reset() {
+	*x = StartMaintenanceResponse{}
+	mi := &file_atoll_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartMaintenanceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartMaintenanceResponse) ProtoMessage() {}
+
+func (x *StartMaintenanceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartMaintenanceResponse.ProtoReflect.Descriptor instead.
+func (*StartMaintenanceResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *StartMaintenanceResponse) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *StartMaintenanceResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *StartMaintenanceResponse) GetHandedOver() int32 {
+	if x != nil {
+		return x.HandedOver
+	}
+	return 0
+}
+
+type EndMaintenanceRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndMaintenanceRequest) Reset() {
+	*x = EndMaintenanceRequest{}
+	mi := &file_atoll_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndMaintenanceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndMaintenanceRequest) ProtoMessage() {}
+
+func (x *EndMaintenanceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndMaintenanceRequest.ProtoReflect.Descriptor instead.
+func (*EndMaintenanceRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *EndMaintenanceRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+type EndMaintenanceResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ended         bool                   `protobuf:"varint,1,opt,name=ended,proto3" json:"ended,omitempty"` // false if the host was not in maintenance
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndMaintenanceResponse) Reset() {
+	*x = EndMaintenanceResponse{}
+	mi := &file_atoll_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndMaintenanceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndMaintenanceResponse) ProtoMessage() {}
+
+func (x *EndMaintenanceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndMaintenanceResponse.ProtoReflect.Descriptor instead.
+func (*EndMaintenanceResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *EndMaintenanceResponse) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+type HandOverMediaRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HandOverMediaRequest) Reset() {
+	*x = HandOverMediaRequest{}
+	mi := &file_atoll_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HandOverMediaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HandOverMediaRequest) ProtoMessage() {}
+
+func (x *HandOverMediaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HandOverMediaRequest.ProtoReflect.Descriptor instead.
+func (*HandOverMediaRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{6}
+}
+
+type HandOverMediaResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	HandedOver    int32                  `protobuf:"varint,1,opt,name=handed_over,json=handedOver,proto3" json:"handed_over,omitempty"`
+	Kept          int32                  `protobuf:"varint,2,opt,name=kept,proto3" json:"kept,omitempty"` // media that are still open at this server
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HandOverMediaResponse) Reset() {
+	*x = HandOverMediaResponse{}
+	mi := &file_atoll_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HandOverMediaResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HandOverMediaResponse) ProtoMessage() {}
+
+func (x *HandOverMediaResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HandOverMediaResponse.ProtoReflect.Descriptor instead.
+func (*HandOverMediaResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *HandOverMediaResponse) GetHandedOver() int32 {
+	if x != nil {
+		return x.HandedOver
+	}
+	return 0
+}
+
+func (x *HandOverMediaResponse) GetKept() int32 {
+	if x != nil {
+		return x.Kept
+	}
+	return 0
+}
+
 type Encryption struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// off; pending, while a server has a key that the cluster cannot use yet; on; or rotating
@@ -154,7 +458,7 @@ type Encryption struct {
 
 func (x *Encryption) Reset() {
 	*x = Encryption{}
-	mi := &file_atoll_proto_msgTypes[2]
+	mi := &file_atoll_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -166,7 +470,7 @@ func (x *Encryption) String() string {
 func (*Encryption) ProtoMessage() {}
 
 func (x *Encryption) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[2]
+	mi := &file_atoll_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -179,7 +483,7 @@ func (x *Encryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Encryption.ProtoReflect.Descriptor instead.
 func (*Encryption) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{2}
+	return file_atoll_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Encryption) GetState() string {
@@ -225,7 +529,7 @@ type GetEncryptionRequest struct {
 
 func (x *GetEncryptionRequest) Reset() {
 	*x = GetEncryptionRequest{}
-	mi := &file_atoll_proto_msgTypes[3]
+	mi := &file_atoll_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -237,7 +541,7 @@ func (x *GetEncryptionRequest) String() string {
 func (*GetEncryptionRequest) ProtoMessage() {}
 
 func (x *GetEncryptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[3]
+	mi := &file_atoll_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -250,7 +554,7 @@ func (x *GetEncryptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEncryptionRequest.ProtoReflect.Descriptor instead.
 func (*GetEncryptionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{3}
+	return file_atoll_proto_rawDescGZIP(), []int{9}
 }
 
 type GetEncryptionResponse struct {
@@ -264,7 +568,7 @@ type GetEncryptionResponse struct {
 
 func (x *GetEncryptionResponse) Reset() {
 	*x = GetEncryptionResponse{}
-	mi := &file_atoll_proto_msgTypes[4]
+	mi := &file_atoll_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -276,7 +580,7 @@ func (x *GetEncryptionResponse) String() string {
 func (*GetEncryptionResponse) ProtoMessage() {}
 
 func (x *GetEncryptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[4]
+	mi := &file_atoll_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -289,7 +593,7 @@ func (x *GetEncryptionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEncryptionResponse.ProtoReflect.Descriptor instead.
 func (*GetEncryptionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{4}
+	return file_atoll_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetEncryptionResponse) GetEncryption() *Encryption {
@@ -325,7 +629,7 @@ type PlaintextMedium struct {
 
 func (x *PlaintextMedium) Reset() {
 	*x = PlaintextMedium{}
-	mi := &file_atoll_proto_msgTypes[5]
+	mi := &file_atoll_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +641,7 @@ func (x *PlaintextMedium) String() string {
 func (*PlaintextMedium) ProtoMessage() {}
 
 func (x *PlaintextMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[5]
+	mi := &file_atoll_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +654,7 @@ func (x *PlaintextMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaintextMedium.ProtoReflect.Descriptor instead.
 func (*PlaintextMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{5}
+	return file_atoll_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PlaintextMedium) GetName() string {
@@ -390,7 +694,7 @@ type RotateKeyRequest struct {
 
 func (x *RotateKeyRequest) Reset() {
 	*x = RotateKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[6]
+	mi := &file_atoll_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -402,7 +706,7 @@ func (x *RotateKeyRequest) String() string {
 func (*RotateKeyRequest) ProtoMessage() {}
 
 func (x *RotateKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[6]
+	mi := &file_atoll_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -415,7 +719,7 @@ func (x *RotateKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{6}
+	return file_atoll_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RotateKeyRequest) GetResume() bool {
@@ -436,7 +740,7 @@ type RotateKeyResponse struct {
 
 func (x *RotateKeyResponse) Reset() {
 	*x = RotateKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[7]
+	mi := &file_atoll_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -448,7 +752,7 @@ func (x *RotateKeyResponse) String() string {
 func (*RotateKeyResponse) ProtoMessage() {}
 
 func (x *RotateKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[7]
+	mi := &file_atoll_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -461,7 +765,7 @@ func (x *RotateKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{7}
+	return file_atoll_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RotateKeyResponse) GetKeyId() string {
@@ -493,7 +797,7 @@ type ReloadKeysRequest struct {
 
 func (x *ReloadKeysRequest) Reset() {
 	*x = ReloadKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[8]
+	mi := &file_atoll_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -505,7 +809,7 @@ func (x *ReloadKeysRequest) String() string {
 func (*ReloadKeysRequest) ProtoMessage() {}
 
 func (x *ReloadKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[8]
+	mi := &file_atoll_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -518,7 +822,7 @@ func (x *ReloadKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadKeysRequest.ProtoReflect.Descriptor instead.
 func (*ReloadKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{8}
+	return file_atoll_proto_rawDescGZIP(), []int{14}
 }
 
 type ReloadKeysResponse struct {
@@ -530,7 +834,7 @@ type ReloadKeysResponse struct {
 
 func (x *ReloadKeysResponse) Reset() {
 	*x = ReloadKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[9]
+	mi := &file_atoll_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -542,7 +846,7 @@ func (x *ReloadKeysResponse) String() string {
 func (*ReloadKeysResponse) ProtoMessage() {}
 
 func (x *ReloadKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[9]
+	mi := &file_atoll_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -555,7 +859,7 @@ func (x *ReloadKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadKeysResponse.ProtoReflect.Descriptor instead.
 func (*ReloadKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{9}
+	return file_atoll_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReloadKeysResponse) GetKeyIds() []string {
@@ -574,7 +878,7 @@ type EncryptVolumeRequest struct {
 
 func (x *EncryptVolumeRequest) Reset() {
 	*x = EncryptVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[10]
+	mi := &file_atoll_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -586,7 +890,7 @@ func (x *EncryptVolumeRequest) String() string {
 func (*EncryptVolumeRequest) ProtoMessage() {}
 
 func (x *EncryptVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[10]
+	mi := &file_atoll_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -599,7 +903,7 @@ func (x *EncryptVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncryptVolumeRequest.ProtoReflect.Descriptor instead.
 func (*EncryptVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{10}
+	return file_atoll_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *EncryptVolumeRequest) GetName() string {
@@ -619,7 +923,7 @@ type ErrorDetail struct {
 
 func (x *ErrorDetail) Reset() {
 	*x = ErrorDetail{}
-	mi := &file_atoll_proto_msgTypes[11]
+	mi := &file_atoll_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -631,7 +935,7 @@ func (x *ErrorDetail) String() string {
 func (*ErrorDetail) ProtoMessage() {}
 
 func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[11]
+	mi := &file_atoll_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -644,7 +948,7 @@ func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorDetail.ProtoReflect.Descriptor instead.
 func (*ErrorDetail) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{11}
+	return file_atoll_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ErrorDetail) GetCode() string {
@@ -669,7 +973,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_atoll_proto_msgTypes[12]
+	mi := &file_atoll_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -681,7 +985,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[12]
+	mi := &file_atoll_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -694,7 +998,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{12}
+	return file_atoll_proto_rawDescGZIP(), []int{18}
 }
 
 type GetStatusResponse struct {
@@ -742,7 +1046,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_atoll_proto_msgTypes[13]
+	mi := &file_atoll_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -754,7 +1058,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[13]
+	mi := &file_atoll_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -767,7 +1071,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{13}
+	return file_atoll_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetStatusResponse) GetClusterId() string {
@@ -1017,7 +1321,7 @@ type FinalizeUpgradeRequest struct {
 
 func (x *FinalizeUpgradeRequest) Reset() {
 	*x = FinalizeUpgradeRequest{}
-	mi := &file_atoll_proto_msgTypes[14]
+	mi := &file_atoll_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1029,7 +1333,7 @@ func (x *FinalizeUpgradeRequest) String() string {
 func (*FinalizeUpgradeRequest) ProtoMessage() {}
 
 func (x *FinalizeUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[14]
+	mi := &file_atoll_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1042,7 +1346,7 @@ func (x *FinalizeUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinalizeUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{14}
+	return file_atoll_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FinalizeUpgradeRequest) GetDryRun() bool {
@@ -1062,7 +1366,7 @@ type FinalizeUpgradeResponse struct {
 
 func (x *FinalizeUpgradeResponse) Reset() {
 	*x = FinalizeUpgradeResponse{}
-	mi := &file_atoll_proto_msgTypes[15]
+	mi := &file_atoll_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1074,7 +1378,7 @@ func (x *FinalizeUpgradeResponse) String() string {
 func (*FinalizeUpgradeResponse) ProtoMessage() {}
 
 func (x *FinalizeUpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[15]
+	mi := &file_atoll_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1087,7 +1391,7 @@ func (x *FinalizeUpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeUpgradeResponse.ProtoReflect.Descriptor instead.
 func (*FinalizeUpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{15}
+	return file_atoll_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FinalizeUpgradeResponse) GetPreviousLevel() int32 {
@@ -1118,7 +1422,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_atoll_proto_msgTypes[16]
+	mi := &file_atoll_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1130,7 +1434,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[16]
+	mi := &file_atoll_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1143,7 +1447,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{16}
+	return file_atoll_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Problem) GetCode() string {
@@ -1196,7 +1500,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_atoll_proto_msgTypes[17]
+	mi := &file_atoll_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1512,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[17]
+	mi := &file_atoll_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1525,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{17}
+	return file_atoll_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Repair) GetMoves() int32 {
@@ -1281,7 +1585,7 @@ type Scrub struct {
 
 func (x *Scrub) Reset() {
 	*x = Scrub{}
-	mi := &file_atoll_proto_msgTypes[18]
+	mi := &file_atoll_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1293,7 +1597,7 @@ func (x *Scrub) String() string {
 func (*Scrub) ProtoMessage() {}
 
 func (x *Scrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[18]
+	mi := &file_atoll_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1306,7 +1610,7 @@ func (x *Scrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrub.ProtoReflect.Descriptor instead.
 func (*Scrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{18}
+	return file_atoll_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Scrub) GetNodes() int32 {
@@ -1364,7 +1668,7 @@ type KeptMedium struct {
 
 func (x *KeptMedium) Reset() {
 	*x = KeptMedium{}
-	mi := &file_atoll_proto_msgTypes[19]
+	mi := &file_atoll_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1376,7 +1680,7 @@ func (x *KeptMedium) String() string {
 func (*KeptMedium) ProtoMessage() {}
 
 func (x *KeptMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[19]
+	mi := &file_atoll_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1389,7 +1693,7 @@ func (x *KeptMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptMedium.ProtoReflect.Descriptor instead.
 func (*KeptMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{19}
+	return file_atoll_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *KeptMedium) GetId() string {
@@ -1441,7 +1745,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_atoll_proto_msgTypes[20]
+	mi := &file_atoll_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1453,7 +1757,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[20]
+	mi := &file_atoll_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1466,7 +1770,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{20}
+	return file_atoll_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Process) GetId() string {
@@ -1568,7 +1872,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_atoll_proto_msgTypes[21]
+	mi := &file_atoll_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1580,7 +1884,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[21]
+	mi := &file_atoll_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1593,7 +1897,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{21}
+	return file_atoll_proto_rawDescGZIP(), []int{27}
 }
 
 type ListNodesResponse struct {
@@ -1605,7 +1909,7 @@ type ListNodesResponse struct {
 
 func (x *ListNodesResponse) Reset() {
 	*x = ListNodesResponse{}
-	mi := &file_atoll_proto_msgTypes[22]
+	mi := &file_atoll_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1921,7 @@ func (x *ListNodesResponse) String() string {
 func (*ListNodesResponse) ProtoMessage() {}
 
 func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[22]
+	mi := &file_atoll_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1934,7 @@ func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListNodesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{22}
+	return file_atoll_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListNodesResponse) GetNodes() []*Node {
@@ -1677,7 +1981,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_atoll_proto_msgTypes[23]
+	mi := &file_atoll_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1689,7 +1993,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[23]
+	mi := &file_atoll_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1702,7 +2006,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{23}
+	return file_atoll_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Node) GetId() uint32 {
@@ -1920,7 +2224,7 @@ type NodeMove struct {
 
 func (x *NodeMove) Reset() {
 	*x = NodeMove{}
-	mi := &file_atoll_proto_msgTypes[24]
+	mi := &file_atoll_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1932,7 +2236,7 @@ func (x *NodeMove) String() string {
 func (*NodeMove) ProtoMessage() {}
 
 func (x *NodeMove) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[24]
+	mi := &file_atoll_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1945,7 +2249,7 @@ func (x *NodeMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMove.ProtoReflect.Descriptor instead.
 func (*NodeMove) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{24}
+	return file_atoll_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *NodeMove) GetFrom() uint32 {
@@ -1981,7 +2285,7 @@ type SetNodeRequest struct {
 
 func (x *SetNodeRequest) Reset() {
 	*x = SetNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[25]
+	mi := &file_atoll_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1993,7 +2297,7 @@ func (x *SetNodeRequest) String() string {
 func (*SetNodeRequest) ProtoMessage() {}
 
 func (x *SetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[25]
+	mi := &file_atoll_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2006,7 +2310,7 @@ func (x *SetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{25}
+	return file_atoll_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SetNodeRequest) GetId() uint32 {
@@ -2046,7 +2350,7 @@ type AddDiskRequest struct {
 
 func (x *AddDiskRequest) Reset() {
 	*x = AddDiskRequest{}
-	mi := &file_atoll_proto_msgTypes[26]
+	mi := &file_atoll_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2058,7 +2362,7 @@ func (x *AddDiskRequest) String() string {
 func (*AddDiskRequest) ProtoMessage() {}
 
 func (x *AddDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[26]
+	mi := &file_atoll_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2071,7 +2375,7 @@ func (x *AddDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddDiskRequest.ProtoReflect.Descriptor instead.
 func (*AddDiskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{26}
+	return file_atoll_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AddDiskRequest) GetPath() string {
@@ -2089,7 +2393,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_atoll_proto_msgTypes[27]
+	mi := &file_atoll_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2101,7 +2405,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[27]
+	mi := &file_atoll_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2114,7 +2418,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{27}
+	return file_atoll_proto_rawDescGZIP(), []int{33}
 }
 
 type GetConfigResponse struct {
@@ -2126,7 +2430,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_atoll_proto_msgTypes[28]
+	mi := &file_atoll_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2138,7 +2442,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[28]
+	mi := &file_atoll_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2151,7 +2455,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{28}
+	return file_atoll_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetConfigResponse) GetSettings() []*Setting {
@@ -2172,7 +2476,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_atoll_proto_msgTypes[29]
+	mi := &file_atoll_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2184,7 +2488,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[29]
+	mi := &file_atoll_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2197,7 +2501,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{29}
+	return file_atoll_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Setting) GetKey() string {
@@ -2234,7 +2538,7 @@ type ParseQuantityRequest struct {
 
 func (x *ParseQuantityRequest) Reset() {
 	*x = ParseQuantityRequest{}
-	mi := &file_atoll_proto_msgTypes[30]
+	mi := &file_atoll_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2246,7 +2550,7 @@ func (x *ParseQuantityRequest) String() string {
 func (*ParseQuantityRequest) ProtoMessage() {}
 
 func (x *ParseQuantityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[30]
+	mi := &file_atoll_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2259,7 +2563,7 @@ func (x *ParseQuantityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParseQuantityRequest.ProtoReflect.Descriptor instead.
 func (*ParseQuantityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{30}
+	return file_atoll_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ParseQuantityRequest) GetSize() string {
@@ -2301,7 +2605,7 @@ type ParseQuantityResponse struct {
 
 func (x *ParseQuantityResponse) Reset() {
 	*x = ParseQuantityResponse{}
-	mi := &file_atoll_proto_msgTypes[31]
+	mi := &file_atoll_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2313,7 +2617,7 @@ func (x *ParseQuantityResponse) String() string {
 func (*ParseQuantityResponse) ProtoMessage() {}
 
 func (x *ParseQuantityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[31]
+	mi := &file_atoll_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2326,7 +2630,7 @@ func (x *ParseQuantityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParseQuantityResponse.ProtoReflect.Descriptor instead.
 func (*ParseQuantityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{31}
+	return file_atoll_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ParseQuantityResponse) GetBytes() int64 {
@@ -2358,7 +2662,7 @@ type DiagnoseRequest struct {
 
 func (x *DiagnoseRequest) Reset() {
 	*x = DiagnoseRequest{}
-	mi := &file_atoll_proto_msgTypes[32]
+	mi := &file_atoll_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2370,7 +2674,7 @@ func (x *DiagnoseRequest) String() string {
 func (*DiagnoseRequest) ProtoMessage() {}
 
 func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[32]
+	mi := &file_atoll_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2383,7 +2687,7 @@ func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseRequest.ProtoReflect.Descriptor instead.
 func (*DiagnoseRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{32}
+	return file_atoll_proto_rawDescGZIP(), []int{38}
 }
 
 type DiagnoseResponse struct {
@@ -2395,7 +2699,7 @@ type DiagnoseResponse struct {
 
 func (x *DiagnoseResponse) Reset() {
 	*x = DiagnoseResponse{}
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2711,7 @@ func (x *DiagnoseResponse) String() string {
 func (*DiagnoseResponse) ProtoMessage() {}
 
 func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2724,7 @@ func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseResponse.ProtoReflect.Descriptor instead.
 func (*DiagnoseResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{33}
+	return file_atoll_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DiagnoseResponse) GetFindings() []*Finding {
@@ -2442,7 +2746,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2454,7 +2758,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2467,7 +2771,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{34}
+	return file_atoll_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Finding) GetLevel() string {
@@ -2507,7 +2811,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2519,7 +2823,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2532,7 +2836,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{35}
+	return file_atoll_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CreateTokenRequest) GetTtl() *durationpb.Duration {
@@ -2552,7 +2856,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2564,7 +2868,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2577,7 +2881,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{36}
+	return file_atoll_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CreateTokenResponse) GetToken() string {
@@ -2608,7 +2912,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2620,7 +2924,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2633,7 +2937,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{37}
+	return file_atoll_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -2693,7 +2997,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2705,7 +3009,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2718,7 +3022,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{38}
+	return file_atoll_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -2778,7 +3082,7 @@ type ListControllersRequest struct {
 
 func (x *ListControllersRequest) Reset() {
 	*x = ListControllersRequest{}
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2790,7 +3094,7 @@ func (x *ListControllersRequest) String() string {
 func (*ListControllersRequest) ProtoMessage() {}
 
 func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2803,7 +3107,7 @@ func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersRequest.ProtoReflect.Descriptor instead.
 func (*ListControllersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{39}
+	return file_atoll_proto_rawDescGZIP(), []int{45}
 }
 
 type ListControllersResponse struct {
@@ -2815,7 +3119,7 @@ type ListControllersResponse struct {
 
 func (x *ListControllersResponse) Reset() {
 	*x = ListControllersResponse{}
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2827,7 +3131,7 @@ func (x *ListControllersResponse) String() string {
 func (*ListControllersResponse) ProtoMessage() {}
 
 func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2840,7 +3144,7 @@ func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersResponse.ProtoReflect.Descriptor instead.
 func (*ListControllersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{40}
+	return file_atoll_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListControllersResponse) GetControllers() []*Controller {
@@ -2865,7 +3169,7 @@ type Controller struct {
 
 func (x *Controller) Reset() {
 	*x = Controller{}
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2877,7 +3181,7 @@ func (x *Controller) String() string {
 func (*Controller) ProtoMessage() {}
 
 func (x *Controller) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2890,7 +3194,7 @@ func (x *Controller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Controller.ProtoReflect.Descriptor instead.
 func (*Controller) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{41}
+	return file_atoll_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Controller) GetId() string {
@@ -2952,7 +3256,7 @@ type AddControllerRequest struct {
 
 func (x *AddControllerRequest) Reset() {
 	*x = AddControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2964,7 +3268,7 @@ func (x *AddControllerRequest) String() string {
 func (*AddControllerRequest) ProtoMessage() {}
 
 func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2977,7 +3281,7 @@ func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddControllerRequest.ProtoReflect.Descriptor instead.
 func (*AddControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{42}
+	return file_atoll_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *AddControllerRequest) GetServer() string {
@@ -3003,7 +3307,7 @@ type RemoveControllerRequest struct {
 
 func (x *RemoveControllerRequest) Reset() {
 	*x = RemoveControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3015,7 +3319,7 @@ func (x *RemoveControllerRequest) String() string {
 func (*RemoveControllerRequest) ProtoMessage() {}
 
 func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3028,7 +3332,7 @@ func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveControllerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{43}
+	return file_atoll_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RemoveControllerRequest) GetServer() string {
@@ -3048,7 +3352,7 @@ type TakeOfficeRequest struct {
 
 func (x *TakeOfficeRequest) Reset() {
 	*x = TakeOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3060,7 +3364,7 @@ func (x *TakeOfficeRequest) String() string {
 func (*TakeOfficeRequest) ProtoMessage() {}
 
 func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3073,7 +3377,7 @@ func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeRequest.ProtoReflect.Descriptor instead.
 func (*TakeOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{44}
+	return file_atoll_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *TakeOfficeRequest) GetCa() []byte {
@@ -3098,7 +3402,7 @@ type TakeOfficeResponse struct {
 
 func (x *TakeOfficeResponse) Reset() {
 	*x = TakeOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3110,7 +3414,7 @@ func (x *TakeOfficeResponse) String() string {
 func (*TakeOfficeResponse) ProtoMessage() {}
 
 func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3123,7 +3427,7 @@ func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeResponse.ProtoReflect.Descriptor instead.
 func (*TakeOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{45}
+	return file_atoll_proto_rawDescGZIP(), []int{51}
 }
 
 type LeaveOfficeRequest struct {
@@ -3134,7 +3438,7 @@ type LeaveOfficeRequest struct {
 
 func (x *LeaveOfficeRequest) Reset() {
 	*x = LeaveOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3146,7 +3450,7 @@ func (x *LeaveOfficeRequest) String() string {
 func (*LeaveOfficeRequest) ProtoMessage() {}
 
 func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3463,7 @@ func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeRequest.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{46}
+	return file_atoll_proto_rawDescGZIP(), []int{52}
 }
 
 type LeaveOfficeResponse struct {
@@ -3170,7 +3474,7 @@ type LeaveOfficeResponse struct {
 
 func (x *LeaveOfficeResponse) Reset() {
 	*x = LeaveOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3182,7 +3486,7 @@ func (x *LeaveOfficeResponse) String() string {
 func (*LeaveOfficeResponse) ProtoMessage() {}
 
 func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3195,7 +3499,7 @@ func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeResponse.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{47}
+	return file_atoll_proto_rawDescGZIP(), []int{53}
 }
 
 type RenewCertificateRequest struct {
@@ -3208,7 +3512,7 @@ type RenewCertificateRequest struct {
 
 func (x *RenewCertificateRequest) Reset() {
 	*x = RenewCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3220,7 +3524,7 @@ func (x *RenewCertificateRequest) String() string {
 func (*RenewCertificateRequest) ProtoMessage() {}
 
 func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3233,7 +3537,7 @@ func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RenewCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{48}
+	return file_atoll_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RenewCertificateRequest) GetCsr() []byte {
@@ -3260,7 +3564,7 @@ type RenewCertificateResponse struct {
 
 func (x *RenewCertificateResponse) Reset() {
 	*x = RenewCertificateResponse{}
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3272,7 +3576,7 @@ func (x *RenewCertificateResponse) String() string {
 func (*RenewCertificateResponse) ProtoMessage() {}
 
 func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3285,7 +3589,7 @@ func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateResponse.ProtoReflect.Descriptor instead.
 func (*RenewCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{49}
+	return file_atoll_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RenewCertificateResponse) GetCertificate() []byte {
@@ -3310,7 +3614,7 @@ type ListCertificatesRequest struct {
 
 func (x *ListCertificatesRequest) Reset() {
 	*x = ListCertificatesRequest{}
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3322,7 +3626,7 @@ func (x *ListCertificatesRequest) String() string {
 func (*ListCertificatesRequest) ProtoMessage() {}
 
 func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3335,7 +3639,7 @@ func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesRequest.ProtoReflect.Descriptor instead.
 func (*ListCertificatesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{50}
+	return file_atoll_proto_rawDescGZIP(), []int{56}
 }
 
 type ListCertificatesResponse struct {
@@ -3348,7 +3652,7 @@ type ListCertificatesResponse struct {
 
 func (x *ListCertificatesResponse) Reset() {
 	*x = ListCertificatesResponse{}
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3360,7 +3664,7 @@ func (x *ListCertificatesResponse) String() string {
 func (*ListCertificatesResponse) ProtoMessage() {}
 
 func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3373,7 +3677,7 @@ func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesResponse.ProtoReflect.Descriptor instead.
 func (*ListCertificatesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{51}
+	return file_atoll_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListCertificatesResponse) GetCertificates() []*Certificate {
@@ -3404,7 +3708,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3416,7 +3720,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3429,7 +3733,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{52}
+	return file_atoll_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Authority) GetHash() string {
@@ -3484,7 +3788,7 @@ type ReplaceAuthorityRequest struct {
 
 func (x *ReplaceAuthorityRequest) Reset() {
 	*x = ReplaceAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3800,7 @@ func (x *ReplaceAuthorityRequest) String() string {
 func (*ReplaceAuthorityRequest) ProtoMessage() {}
 
 func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3813,7 @@ func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{53}
+	return file_atoll_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ReplaceAuthorityRequest) GetAfter() *durationpb.Duration {
@@ -3535,7 +3839,7 @@ type ShareAuthorityRequest struct {
 
 func (x *ShareAuthorityRequest) Reset() {
 	*x = ShareAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3547,7 +3851,7 @@ func (x *ShareAuthorityRequest) String() string {
 func (*ShareAuthorityRequest) ProtoMessage() {}
 
 func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3560,7 +3864,7 @@ func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{54}
+	return file_atoll_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ShareAuthorityRequest) GetHash() string {
@@ -3580,7 +3884,7 @@ type ShareAuthorityResponse struct {
 
 func (x *ShareAuthorityResponse) Reset() {
 	*x = ShareAuthorityResponse{}
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3592,7 +3896,7 @@ func (x *ShareAuthorityResponse) String() string {
 func (*ShareAuthorityResponse) ProtoMessage() {}
 
 func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3605,7 +3909,7 @@ func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{55}
+	return file_atoll_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ShareAuthorityResponse) GetCa() []byte {
@@ -3636,7 +3940,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3648,7 +3952,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3661,7 +3965,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{56}
+	return file_atoll_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Certificate) GetServer() string {
@@ -3716,7 +4020,7 @@ type RevokeCertificateRequest struct {
 
 func (x *RevokeCertificateRequest) Reset() {
 	*x = RevokeCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3728,7 +4032,7 @@ func (x *RevokeCertificateRequest) String() string {
 func (*RevokeCertificateRequest) ProtoMessage() {}
 
 func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3741,7 +4045,7 @@ func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RevokeCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{57}
+	return file_atoll_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RevokeCertificateRequest) GetServer() string {
@@ -3766,7 +4070,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3778,7 +4082,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3791,7 +4095,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{58}
+	return file_atoll_proto_rawDescGZIP(), []int{64}
 }
 
 type ListTokensResponse struct {
@@ -3803,7 +4107,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3815,7 +4119,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3828,7 +4132,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{59}
+	return file_atoll_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListTokensResponse) GetTokens() []*Token {
@@ -3849,7 +4153,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +4165,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +4178,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{60}
+	return file_atoll_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Token) GetId() string {
@@ -3907,7 +4211,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3919,7 +4223,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3932,7 +4236,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{61}
+	return file_atoll_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -3950,7 +4254,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3962,7 +4266,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3975,7 +4279,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{62}
+	return file_atoll_proto_rawDescGZIP(), []int{68}
 }
 
 type BackupClusterRequest struct {
@@ -3986,7 +4290,7 @@ type BackupClusterRequest struct {
 
 func (x *BackupClusterRequest) Reset() {
 	*x = BackupClusterRequest{}
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3998,7 +4302,7 @@ func (x *BackupClusterRequest) String() string {
 func (*BackupClusterRequest) ProtoMessage() {}
 
 func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4011,7 +4315,7 @@ func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterRequest.ProtoReflect.Descriptor instead.
 func (*BackupClusterRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{63}
+	return file_atoll_proto_rawDescGZIP(), []int{69}
 }
 
 type BackupClusterResponse struct {
@@ -4023,7 +4327,7 @@ type BackupClusterResponse struct {
 
 func (x *BackupClusterResponse) Reset() {
 	*x = BackupClusterResponse{}
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4035,7 +4339,7 @@ func (x *BackupClusterResponse) String() string {
 func (*BackupClusterResponse) ProtoMessage() {}
 
 func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4048,7 +4352,7 @@ func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterResponse.ProtoReflect.Descriptor instead.
 func (*BackupClusterResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{64}
+	return file_atoll_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *BackupClusterResponse) GetData() []byte {
@@ -4077,7 +4381,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4089,7 +4393,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4102,7 +4406,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{65}
+	return file_atoll_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Event) GetId() string {
@@ -4196,7 +4500,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4208,7 +4512,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4221,7 +4525,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{66}
+	return file_atoll_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListEventsRequest) GetSince() *timestamppb.Timestamp {
@@ -4274,7 +4578,7 @@ type GetLoadRequest struct {
 
 func (x *GetLoadRequest) Reset() {
 	*x = GetLoadRequest{}
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4286,7 +4590,7 @@ func (x *GetLoadRequest) String() string {
 func (*GetLoadRequest) ProtoMessage() {}
 
 func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4299,7 +4603,7 @@ func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadRequest.ProtoReflect.Descriptor instead.
 func (*GetLoadRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{67}
+	return file_atoll_proto_rawDescGZIP(), []int{73}
 }
 
 // Counters only rise; whoever asks twice gets rates.
@@ -4314,7 +4618,7 @@ type GetLoadResponse struct {
 
 func (x *GetLoadResponse) Reset() {
 	*x = GetLoadResponse{}
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4326,7 +4630,7 @@ func (x *GetLoadResponse) String() string {
 func (*GetLoadResponse) ProtoMessage() {}
 
 func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4339,7 +4643,7 @@ func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadResponse.ProtoReflect.Descriptor instead.
 func (*GetLoadResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{68}
+	return file_atoll_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GetLoadResponse) GetTime() *timestamppb.Timestamp {
@@ -4381,7 +4685,7 @@ type MediumLoad struct {
 
 func (x *MediumLoad) Reset() {
 	*x = MediumLoad{}
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4393,7 +4697,7 @@ func (x *MediumLoad) String() string {
 func (*MediumLoad) ProtoMessage() {}
 
 func (x *MediumLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4406,7 +4710,7 @@ func (x *MediumLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MediumLoad.ProtoReflect.Descriptor instead.
 func (*MediumLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{69}
+	return file_atoll_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *MediumLoad) GetName() string {
@@ -4490,7 +4794,7 @@ type OperationLoad struct {
 
 func (x *OperationLoad) Reset() {
 	*x = OperationLoad{}
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4502,7 +4806,7 @@ func (x *OperationLoad) String() string {
 func (*OperationLoad) ProtoMessage() {}
 
 func (x *OperationLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4515,7 +4819,7 @@ func (x *OperationLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationLoad.ProtoReflect.Descriptor instead.
 func (*OperationLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{70}
+	return file_atoll_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *OperationLoad) GetName() string {
@@ -4555,7 +4859,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4567,7 +4871,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4580,7 +4884,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{71}
+	return file_atoll_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *NodeLoad) GetId() uint32 {
@@ -4695,7 +4999,7 @@ type Volume struct {
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4707,7 +5011,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4720,7 +5024,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{72}
+	return file_atoll_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Volume) GetId() string {
@@ -5023,7 +5327,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5035,7 +5339,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5048,7 +5352,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{73}
+	return file_atoll_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Attachment) GetId() string {
@@ -5100,7 +5404,7 @@ type AttachVolumeRequest struct {
 
 func (x *AttachVolumeRequest) Reset() {
 	*x = AttachVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5112,7 +5416,7 @@ func (x *AttachVolumeRequest) String() string {
 func (*AttachVolumeRequest) ProtoMessage() {}
 
 func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5125,7 +5429,7 @@ func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeRequest.ProtoReflect.Descriptor instead.
 func (*AttachVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *AttachVolumeRequest) GetName() string {
@@ -5179,7 +5483,7 @@ type AttachVolumeResponse struct {
 
 func (x *AttachVolumeResponse) Reset() {
 	*x = AttachVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5191,7 +5495,7 @@ func (x *AttachVolumeResponse) String() string {
 func (*AttachVolumeResponse) ProtoMessage() {}
 
 func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5204,7 +5508,7 @@ func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeResponse.ProtoReflect.Descriptor instead.
 func (*AttachVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *AttachVolumeResponse) GetFenced() []*Attachment {
@@ -5224,7 +5528,7 @@ type FenceVolumeRequest struct {
 
 func (x *FenceVolumeRequest) Reset() {
 	*x = FenceVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5236,7 +5540,7 @@ func (x *FenceVolumeRequest) String() string {
 func (*FenceVolumeRequest) ProtoMessage() {}
 
 func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5249,7 +5553,7 @@ func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FenceVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *FenceVolumeRequest) GetName() string {
@@ -5275,7 +5579,7 @@ type FenceVolumeResponse struct {
 
 func (x *FenceVolumeResponse) Reset() {
 	*x = FenceVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5287,7 +5591,7 @@ func (x *FenceVolumeResponse) String() string {
 func (*FenceVolumeResponse) ProtoMessage() {}
 
 func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5300,7 +5604,7 @@ func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FenceVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *FenceVolumeResponse) GetFenced() []*Attachment {
@@ -5320,7 +5624,7 @@ type FreezeVolumeRequest struct {
 
 func (x *FreezeVolumeRequest) Reset() {
 	*x = FreezeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5332,7 +5636,7 @@ func (x *FreezeVolumeRequest) String() string {
 func (*FreezeVolumeRequest) ProtoMessage() {}
 
 func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5345,7 +5649,7 @@ func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FreezeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *FreezeVolumeRequest) GetName() string {
@@ -5371,7 +5675,7 @@ type FreezeVolumeResponse struct {
 
 func (x *FreezeVolumeResponse) Reset() {
 	*x = FreezeVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5383,7 +5687,7 @@ func (x *FreezeVolumeResponse) String() string {
 func (*FreezeVolumeResponse) ProtoMessage() {}
 
 func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5396,7 +5700,7 @@ func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FreezeVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *FreezeVolumeResponse) GetHosts() []string {
@@ -5416,7 +5720,7 @@ type ThawVolumeRequest struct {
 
 func (x *ThawVolumeRequest) Reset() {
 	*x = ThawVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5428,7 +5732,7 @@ func (x *ThawVolumeRequest) String() string {
 func (*ThawVolumeRequest) ProtoMessage() {}
 
 func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5441,7 +5745,7 @@ func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThawVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ThawVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ThawVolumeRequest) GetName() string {
@@ -5466,7 +5770,7 @@ type ThawVolumeResponse struct {
 
 func (x *ThawVolumeResponse) Reset() {
 	*x = ThawVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5478,7 +5782,7 @@ func (x *ThawVolumeResponse) String() string {
 func (*ThawVolumeResponse) ProtoMessage() {}
 
 func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5491,7 +5795,7 @@ func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThawVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ThawVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 type WatchFreezeRequest struct {
@@ -5506,7 +5810,7 @@ type WatchFreezeRequest struct {
 
 func (x *WatchFreezeRequest) Reset() {
 	*x = WatchFreezeRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5518,7 +5822,7 @@ func (x *WatchFreezeRequest) String() string {
 func (*WatchFreezeRequest) ProtoMessage() {}
 
 func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5531,7 +5835,7 @@ func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchFreezeRequest.ProtoReflect.Descriptor instead.
 func (*WatchFreezeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *WatchFreezeRequest) GetName() string {
@@ -5571,7 +5875,7 @@ type WatchFreezeResponse struct {
 
 func (x *WatchFreezeResponse) Reset() {
 	*x = WatchFreezeResponse{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5583,7 +5887,7 @@ func (x *WatchFreezeResponse) String() string {
 func (*WatchFreezeResponse) ProtoMessage() {}
 
 func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5596,7 +5900,7 @@ func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchFreezeResponse.ProtoReflect.Descriptor instead.
 func (*WatchFreezeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *WatchFreezeResponse) GetId() string {
@@ -5625,7 +5929,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5637,7 +5941,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5650,7 +5954,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -5740,7 +6044,7 @@ type SetRedundancyRequest struct {
 
 func (x *SetRedundancyRequest) Reset() {
 	*x = SetRedundancyRequest{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5752,7 +6056,7 @@ func (x *SetRedundancyRequest) String() string {
 func (*SetRedundancyRequest) ProtoMessage() {}
 
 func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5765,7 +6069,7 @@ func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRedundancyRequest.ProtoReflect.Descriptor instead.
 func (*SetRedundancyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SetRedundancyRequest) GetName() string {
@@ -5791,7 +6095,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5803,7 +6107,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5816,7 +6120,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -5837,7 +6141,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5849,7 +6153,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5862,7 +6166,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -5897,7 +6201,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5909,7 +6213,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5922,7 +6226,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -5955,7 +6259,7 @@ type CountMediaRequest struct {
 
 func (x *CountMediaRequest) Reset() {
 	*x = CountMediaRequest{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5967,7 +6271,7 @@ func (x *CountMediaRequest) String() string {
 func (*CountMediaRequest) ProtoMessage() {}
 
 func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5980,7 +6284,7 @@ func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
 func (*CountMediaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CountMediaRequest) GetNames() []string {
@@ -5999,7 +6303,7 @@ type CountMediaResponse struct {
 
 func (x *CountMediaResponse) Reset() {
 	*x = CountMediaResponse{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6011,7 +6315,7 @@ func (x *CountMediaResponse) String() string {
 func (*CountMediaResponse) ProtoMessage() {}
 
 func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6024,7 +6328,7 @@ func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
 func (*CountMediaResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *CountMediaResponse) GetVolumes() []*Volume {
@@ -6044,7 +6348,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6056,7 +6360,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6069,7 +6373,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -6096,7 +6400,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6108,7 +6412,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6121,7 +6425,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -6149,7 +6453,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6161,7 +6465,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6174,7 +6478,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -6210,7 +6514,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6222,7 +6526,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6235,7 +6539,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -6277,7 +6581,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6289,7 +6593,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6302,7 +6606,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -6337,7 +6641,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6349,7 +6653,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6362,7 +6666,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -6401,7 +6705,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6413,7 +6717,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6426,7 +6730,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -6504,7 +6808,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6516,7 +6820,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6529,7 +6833,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -6671,7 +6975,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6683,7 +6987,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6696,7 +7000,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -6743,7 +7047,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6755,7 +7059,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6768,7 +7072,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -6790,7 +7094,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6802,7 +7106,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6815,7 +7119,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -6847,7 +7151,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6859,7 +7163,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6872,7 +7176,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 type SettleGroupRequest struct {
@@ -6885,7 +7189,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6897,7 +7201,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6910,7 +7214,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -6938,7 +7242,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6950,7 +7254,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6963,7 +7267,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -6999,7 +7303,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7011,7 +7315,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7024,7 +7328,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -7067,7 +7371,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7079,7 +7383,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7092,7 +7396,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -7134,7 +7438,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7146,7 +7450,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7159,7 +7463,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -7194,7 +7498,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7206,7 +7510,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7219,7 +7523,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -7252,7 +7556,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7264,7 +7568,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7277,7 +7581,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -7297,7 +7601,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7309,7 +7613,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7322,7 +7626,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -7349,7 +7653,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7361,7 +7665,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7374,7 +7678,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -7405,7 +7709,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7417,7 +7721,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7430,7 +7734,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -7484,7 +7788,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7496,7 +7800,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7509,7 +7813,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -7529,7 +7833,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7541,7 +7845,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7554,7 +7858,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -7580,7 +7884,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7592,7 +7896,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7605,7 +7909,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -7628,7 +7932,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7640,7 +7944,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7653,7 +7957,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Child) GetName() string {
@@ -7705,7 +8009,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7717,7 +8021,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7730,7 +8034,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -7786,7 +8090,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7798,7 +8102,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7811,7 +8115,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -7846,7 +8150,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7858,7 +8162,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7871,7 +8175,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -7906,7 +8210,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7918,7 +8222,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7931,7 +8235,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -7965,7 +8269,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7977,7 +8281,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7990,7 +8294,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -8016,7 +8320,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8028,7 +8332,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8041,7 +8345,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -8064,7 +8368,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8076,7 +8380,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8089,7 +8393,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -8138,7 +8442,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8150,7 +8454,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8163,7 +8467,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -8201,7 +8505,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8213,7 +8517,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8226,7 +8530,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -8281,7 +8585,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8293,7 +8597,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8306,7 +8610,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -8331,7 +8635,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8343,7 +8647,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8356,7 +8660,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 type KeepImportRequest struct {
@@ -8369,7 +8673,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8381,7 +8685,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8394,7 +8698,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -8419,7 +8723,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8431,7 +8735,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8444,7 +8748,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 type Entry struct {
@@ -8470,7 +8774,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8482,7 +8786,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8495,7 +8799,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Entry) GetPath() string {
@@ -8607,7 +8911,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8619,7 +8923,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8632,7 +8936,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -8665,7 +8969,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8677,7 +8981,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8690,7 +8994,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -8708,7 +9012,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8720,7 +9024,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8733,7 +9037,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 type ListDirectoryRequest struct {
@@ -8748,7 +9052,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8760,7 +9064,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8773,7 +9077,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -8814,7 +9118,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8826,7 +9130,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8839,7 +9143,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -8866,7 +9170,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8878,7 +9182,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8891,7 +9195,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -8920,7 +9224,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8932,7 +9236,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8945,7 +9249,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -8986,7 +9290,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8998,7 +9302,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9011,7 +9315,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -9038,7 +9342,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9050,7 +9354,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9063,7 +9367,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -9095,7 +9399,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9107,7 +9411,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9120,7 +9424,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -9176,7 +9480,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9188,7 +9492,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9201,7 +9505,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -9236,7 +9540,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9248,7 +9552,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9261,7 +9565,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -9295,7 +9599,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9307,7 +9611,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9320,7 +9624,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -9347,7 +9651,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9359,7 +9663,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9372,7 +9676,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -9408,7 +9712,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9420,7 +9724,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9433,7 +9737,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -9524,7 +9828,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9536,7 +9840,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9549,7 +9853,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -9583,7 +9887,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9595,7 +9899,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9608,7 +9912,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -9635,7 +9939,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9647,7 +9951,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9660,7 +9964,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -9689,7 +9993,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9701,7 +10005,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9714,7 +10018,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -9756,7 +10060,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9768,7 +10072,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9781,7 +10085,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -9815,7 +10119,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9827,7 +10131,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9840,7 +10144,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -9873,7 +10177,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9885,7 +10189,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9898,7 +10202,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *User) GetName() string {
@@ -9970,7 +10274,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9982,7 +10286,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9995,7 +10299,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -10041,7 +10345,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10053,7 +10357,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10066,7 +10370,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 type ListUsersResponse struct {
@@ -10078,7 +10382,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10090,7 +10394,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10103,7 +10407,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -10125,7 +10429,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10137,7 +10441,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10150,7 +10454,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -10191,7 +10495,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10203,7 +10507,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10216,7 +10520,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -10243,7 +10547,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10255,7 +10559,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10268,7 +10572,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -10297,7 +10601,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10309,7 +10613,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10322,7 +10626,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -10362,7 +10666,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10374,7 +10678,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10387,7 +10691,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -10405,7 +10709,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10417,7 +10721,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10430,7 +10734,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{167}
 }
 
 type Task struct {
@@ -10453,7 +10757,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10465,7 +10769,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10478,7 +10782,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *Task) GetId() string {
@@ -10574,7 +10878,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10586,7 +10890,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10599,7 +10903,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -10618,7 +10922,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10630,7 +10934,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10643,7 +10947,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -10662,7 +10966,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10674,7 +10978,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10687,7 +10991,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -10706,7 +11010,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10718,7 +11022,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10731,7 +11035,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -10766,7 +11070,7 @@ type Remote struct {
 
 func (x *Remote) Reset() {
 	*x = Remote{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10778,7 +11082,7 @@ func (x *Remote) String() string {
 func (*Remote) ProtoMessage() {}
 
 func (x *Remote) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10791,7 +11095,7 @@ func (x *Remote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remote.ProtoReflect.Descriptor instead.
 func (*Remote) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *Remote) GetName() string {
@@ -10937,7 +11241,7 @@ type CopyState struct {
 
 func (x *CopyState) Reset() {
 	*x = CopyState{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10949,7 +11253,7 @@ func (x *CopyState) String() string {
 func (*CopyState) ProtoMessage() {}
 
 func (x *CopyState) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10962,7 +11266,7 @@ func (x *CopyState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
 func (*CopyState) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *CopyState) GetMedium() string {
@@ -11083,7 +11387,7 @@ type RemoteSummary struct {
 
 func (x *RemoteSummary) Reset() {
 	*x = RemoteSummary{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11095,7 +11399,7 @@ func (x *RemoteSummary) String() string {
 func (*RemoteSummary) ProtoMessage() {}
 
 func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11108,7 +11412,7 @@ func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
 func (*RemoteSummary) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *RemoteSummary) GetName() string {
@@ -11166,7 +11470,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11178,7 +11482,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11191,7 +11495,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *Copy) GetId() string {
@@ -11337,7 +11641,7 @@ type RemoteWork struct {
 
 func (x *RemoteWork) Reset() {
 	*x = RemoteWork{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11349,7 +11653,7 @@ func (x *RemoteWork) String() string {
 func (*RemoteWork) ProtoMessage() {}
 
 func (x *RemoteWork) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11362,7 +11666,7 @@ func (x *RemoteWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
 func (*RemoteWork) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *RemoteWork) GetRemote() string {
@@ -11434,7 +11738,7 @@ type RemoteTasks struct {
 
 func (x *RemoteTasks) Reset() {
 	*x = RemoteTasks{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11446,7 +11750,7 @@ func (x *RemoteTasks) String() string {
 func (*RemoteTasks) ProtoMessage() {}
 
 func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11459,7 +11763,7 @@ func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
 func (*RemoteTasks) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *RemoteTasks) GetTasks() []*Task {
@@ -11512,7 +11816,7 @@ type RestoredCluster struct {
 
 func (x *RestoredCluster) Reset() {
 	*x = RestoredCluster{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11524,7 +11828,7 @@ func (x *RestoredCluster) String() string {
 func (*RestoredCluster) ProtoMessage() {}
 
 func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11537,7 +11841,7 @@ func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoredCluster.ProtoReflect.Descriptor instead.
 func (*RestoredCluster) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *RestoredCluster) GetId() string {
@@ -11592,7 +11896,7 @@ type AddRemoteRequest struct {
 
 func (x *AddRemoteRequest) Reset() {
 	*x = AddRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11604,7 +11908,7 @@ func (x *AddRemoteRequest) String() string {
 func (*AddRemoteRequest) ProtoMessage() {}
 
 func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11617,7 +11921,7 @@ func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
 func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *AddRemoteRequest) GetRemote() *Remote {
@@ -11644,7 +11948,7 @@ type CheckRemoteRequest struct {
 
 func (x *CheckRemoteRequest) Reset() {
 	*x = CheckRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11656,7 +11960,7 @@ func (x *CheckRemoteRequest) String() string {
 func (*CheckRemoteRequest) ProtoMessage() {}
 
 func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11669,7 +11973,7 @@ func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *CheckRemoteRequest) GetRemote() *Remote {
@@ -11694,7 +11998,7 @@ type CheckRemoteResponse struct {
 
 func (x *CheckRemoteResponse) Reset() {
 	*x = CheckRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11706,7 +12010,7 @@ func (x *CheckRemoteResponse) String() string {
 func (*CheckRemoteResponse) ProtoMessage() {}
 
 func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11719,7 +12023,7 @@ func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
 func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 type ListRemotesRequest struct {
@@ -11730,7 +12034,7 @@ type ListRemotesRequest struct {
 
 func (x *ListRemotesRequest) Reset() {
 	*x = ListRemotesRequest{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11742,7 +12046,7 @@ func (x *ListRemotesRequest) String() string {
 func (*ListRemotesRequest) ProtoMessage() {}
 
 func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11755,7 +12059,7 @@ func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 type ListRemotesResponse struct {
@@ -11769,7 +12073,7 @@ type ListRemotesResponse struct {
 
 func (x *ListRemotesResponse) Reset() {
 	*x = ListRemotesResponse{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11781,7 +12085,7 @@ func (x *ListRemotesResponse) String() string {
 func (*ListRemotesResponse) ProtoMessage() {}
 
 func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11794,7 +12098,7 @@ func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *ListRemotesResponse) GetRemotes() []*Remote {
@@ -11828,7 +12132,7 @@ type SetRemoteRateRequest struct {
 
 func (x *SetRemoteRateRequest) Reset() {
 	*x = SetRemoteRateRequest{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11840,7 +12144,7 @@ func (x *SetRemoteRateRequest) String() string {
 func (*SetRemoteRateRequest) ProtoMessage() {}
 
 func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11853,7 +12157,7 @@ func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *SetRemoteRateRequest) GetName() string {
@@ -11880,7 +12184,7 @@ type RemoveRemoteRequest struct {
 
 func (x *RemoveRemoteRequest) Reset() {
 	*x = RemoveRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11892,7 +12196,7 @@ func (x *RemoveRemoteRequest) String() string {
 func (*RemoveRemoteRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11905,7 +12209,7 @@ func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *RemoveRemoteRequest) GetName() string {
@@ -11930,7 +12234,7 @@ type RemoveRemoteResponse struct {
 
 func (x *RemoveRemoteResponse) Reset() {
 	*x = RemoveRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11942,7 +12246,7 @@ func (x *RemoveRemoteResponse) String() string {
 func (*RemoveRemoteResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11955,7 +12259,7 @@ func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 type CopyToRemoteRequest struct {
@@ -11969,7 +12273,7 @@ type CopyToRemoteRequest struct {
 
 func (x *CopyToRemoteRequest) Reset() {
 	*x = CopyToRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11981,7 +12285,7 @@ func (x *CopyToRemoteRequest) String() string {
 func (*CopyToRemoteRequest) ProtoMessage() {}
 
 func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11994,7 +12298,7 @@ func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *CopyToRemoteRequest) GetRemote() string {
@@ -12031,7 +12335,7 @@ type SetRemoteScheduleRequest struct {
 
 func (x *SetRemoteScheduleRequest) Reset() {
 	*x = SetRemoteScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12043,7 +12347,7 @@ func (x *SetRemoteScheduleRequest) String() string {
 func (*SetRemoteScheduleRequest) ProtoMessage() {}
 
 func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12056,7 +12360,7 @@ func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *SetRemoteScheduleRequest) GetRemote() string {
@@ -12112,7 +12416,7 @@ type RemoteRule struct {
 
 func (x *RemoteRule) Reset() {
 	*x = RemoteRule{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12124,7 +12428,7 @@ func (x *RemoteRule) String() string {
 func (*RemoteRule) ProtoMessage() {}
 
 func (x *RemoteRule) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12137,7 +12441,7 @@ func (x *RemoteRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
 func (*RemoteRule) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *RemoteRule) GetName() string {
@@ -12214,7 +12518,7 @@ type UnprotectedMedia struct {
 
 func (x *UnprotectedMedia) Reset() {
 	*x = UnprotectedMedia{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12226,7 +12530,7 @@ func (x *UnprotectedMedia) String() string {
 func (*UnprotectedMedia) ProtoMessage() {}
 
 func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12239,7 +12543,7 @@ func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
 func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *UnprotectedMedia) GetCount() int32 {
@@ -12269,7 +12573,7 @@ type SetRemoteRuleRequest struct {
 
 func (x *SetRemoteRuleRequest) Reset() {
 	*x = SetRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12281,7 +12585,7 @@ func (x *SetRemoteRuleRequest) String() string {
 func (*SetRemoteRuleRequest) ProtoMessage() {}
 
 func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12294,7 +12598,7 @@ func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *SetRemoteRuleRequest) GetName() string {
@@ -12342,7 +12646,7 @@ type SetRemoteRuleResponse struct {
 
 func (x *SetRemoteRuleResponse) Reset() {
 	*x = SetRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12354,7 +12658,7 @@ func (x *SetRemoteRuleResponse) String() string {
 func (*SetRemoteRuleResponse) ProtoMessage() {}
 
 func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12367,7 +12671,7 @@ func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
@@ -12395,7 +12699,7 @@ type UpdateRemoteRuleRequest struct {
 
 func (x *UpdateRemoteRuleRequest) Reset() {
 	*x = UpdateRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12407,7 +12711,7 @@ func (x *UpdateRemoteRuleRequest) String() string {
 func (*UpdateRemoteRuleRequest) ProtoMessage() {}
 
 func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12420,7 +12724,7 @@ func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *UpdateRemoteRuleRequest) GetName() string {
@@ -12453,7 +12757,7 @@ type RemoveRemoteRuleRequest struct {
 
 func (x *RemoveRemoteRuleRequest) Reset() {
 	*x = RemoveRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12465,7 +12769,7 @@ func (x *RemoveRemoteRuleRequest) String() string {
 func (*RemoveRemoteRuleRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12478,7 +12782,7 @@ func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *RemoveRemoteRuleRequest) GetName() string {
@@ -12496,7 +12800,7 @@ type RemoveRemoteRuleResponse struct {
 
 func (x *RemoveRemoteRuleResponse) Reset() {
 	*x = RemoveRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12508,7 +12812,7 @@ func (x *RemoveRemoteRuleResponse) String() string {
 func (*RemoveRemoteRuleResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12521,7 +12825,7 @@ func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 type ListRemoteRulesRequest struct {
@@ -12532,7 +12836,7 @@ type ListRemoteRulesRequest struct {
 
 func (x *ListRemoteRulesRequest) Reset() {
 	*x = ListRemoteRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12544,7 +12848,7 @@ func (x *ListRemoteRulesRequest) String() string {
 func (*ListRemoteRulesRequest) ProtoMessage() {}
 
 func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12557,7 +12861,7 @@ func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 type ListRemoteRulesResponse struct {
@@ -12570,7 +12874,7 @@ type ListRemoteRulesResponse struct {
 
 func (x *ListRemoteRulesResponse) Reset() {
 	*x = ListRemoteRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12582,7 +12886,7 @@ func (x *ListRemoteRulesResponse) String() string {
 func (*ListRemoteRulesResponse) ProtoMessage() {}
 
 func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12595,7 +12899,7 @@ func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
@@ -12622,7 +12926,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12634,7 +12938,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12647,7 +12951,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -12675,7 +12979,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12687,7 +12991,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12700,7 +13004,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -12738,7 +13042,7 @@ type RemoteScrub struct {
 
 func (x *RemoteScrub) Reset() {
 	*x = RemoteScrub{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12750,7 +13054,7 @@ func (x *RemoteScrub) String() string {
 func (*RemoteScrub) ProtoMessage() {}
 
 func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12763,7 +13067,7 @@ func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteScrub.ProtoReflect.Descriptor instead.
 func (*RemoteScrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *RemoteScrub) GetOff() bool {
@@ -12814,7 +13118,7 @@ type SetRemoteScrubRequest struct {
 
 func (x *SetRemoteScrubRequest) Reset() {
 	*x = SetRemoteScrubRequest{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12826,7 +13130,7 @@ func (x *SetRemoteScrubRequest) String() string {
 func (*SetRemoteScrubRequest) ProtoMessage() {}
 
 func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12839,7 +13143,7 @@ func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScrubRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScrubRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *SetRemoteScrubRequest) GetName() string {
@@ -12892,7 +13196,7 @@ type RestoreLoss struct {
 
 func (x *RestoreLoss) Reset() {
 	*x = RestoreLoss{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12904,7 +13208,7 @@ func (x *RestoreLoss) String() string {
 func (*RestoreLoss) ProtoMessage() {}
 
 func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12917,7 +13221,7 @@ func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreLoss.ProtoReflect.Descriptor instead.
 func (*RestoreLoss) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *RestoreLoss) GetBytes() int64 {
@@ -12972,7 +13276,7 @@ type LostRange struct {
 
 func (x *LostRange) Reset() {
 	*x = LostRange{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12984,7 +13288,7 @@ func (x *LostRange) String() string {
 func (*LostRange) ProtoMessage() {}
 
 func (x *LostRange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12997,7 +13301,7 @@ func (x *LostRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostRange.ProtoReflect.Descriptor instead.
 func (*LostRange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *LostRange) GetOffset() int64 {
@@ -13026,7 +13330,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13038,7 +13342,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13051,7 +13355,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -13101,7 +13405,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13113,7 +13417,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13126,7 +13430,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -13219,7 +13523,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13231,7 +13535,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13244,7 +13548,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -13298,7 +13602,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13310,7 +13614,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13323,7 +13627,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *MountRequest) GetName() string {
@@ -13381,7 +13685,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13393,7 +13697,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13406,7 +13710,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *MountInfo) GetName() string {
@@ -13454,7 +13758,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13466,7 +13770,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13479,7 +13783,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -13504,7 +13808,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13516,7 +13820,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13529,7 +13833,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 type ListMountsRequest struct {
@@ -13540,7 +13844,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13552,7 +13856,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13565,7 +13869,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 type ListMountsResponse struct {
@@ -13577,7 +13881,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13589,7 +13893,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13602,7 +13906,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -13621,7 +13925,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13633,7 +13937,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13646,7 +13950,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -13668,7 +13972,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13680,7 +13984,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13693,7 +13997,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -13744,7 +14048,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13756,7 +14060,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13769,7 +14073,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -13866,7 +14170,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13878,7 +14182,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13891,7 +14195,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -13917,7 +14221,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13929,7 +14233,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13942,7 +14246,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -13961,7 +14265,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13973,7 +14277,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13986,7 +14290,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -14004,7 +14308,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14016,7 +14320,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14029,7 +14333,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -14049,7 +14353,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14061,7 +14365,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14074,7 +14378,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -14142,7 +14446,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14154,7 +14458,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14167,7 +14471,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -14193,7 +14497,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14205,7 +14509,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14218,7 +14522,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -14283,7 +14587,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14295,7 +14599,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14308,7 +14612,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -14397,7 +14701,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14409,7 +14713,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14422,7 +14726,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -14443,7 +14747,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14455,7 +14759,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14468,7 +14772,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -14508,7 +14812,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14520,7 +14824,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14533,7 +14837,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *Client) GetProtocol() string {
@@ -14617,7 +14921,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14629,7 +14933,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14642,7 +14946,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *Mirror) GetName() string {
@@ -14779,7 +15083,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14791,7 +15095,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14804,7 +15108,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -14865,7 +15169,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14877,7 +15181,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14890,7 +15194,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -14909,7 +15213,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14921,7 +15225,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14934,7 +15238,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -14954,7 +15258,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14966,7 +15270,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14979,7 +15283,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -15007,7 +15311,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15019,7 +15323,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15032,7 +15336,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -15066,7 +15370,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15078,7 +15382,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15091,7 +15395,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -15117,7 +15421,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15129,7 +15433,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15142,7 +15446,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -15161,7 +15465,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15173,7 +15477,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15186,7 +15490,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -15206,7 +15510,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15218,7 +15522,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15231,7 +15535,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -15258,7 +15562,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15270,7 +15574,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15283,7 +15587,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -15309,7 +15613,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15321,7 +15625,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15334,7 +15638,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -15356,7 +15660,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15368,7 +15672,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15381,7 +15685,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -15422,7 +15726,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15434,7 +15738,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15447,7 +15751,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -15479,7 +15783,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15491,7 +15795,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15504,7 +15808,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -15570,7 +15874,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15582,7 +15886,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15595,7 +15899,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -15647,7 +15951,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15659,7 +15963,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15672,7 +15976,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -15730,7 +16034,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15742,7 +16046,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15755,7 +16059,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -15805,7 +16109,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15817,7 +16121,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15830,7 +16134,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -15869,7 +16173,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15881,7 +16185,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15894,7 +16198,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 type GetMirrorPagesRequest struct {
@@ -15911,7 +16215,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15923,7 +16227,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15936,7 +16240,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -15994,7 +16298,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16006,7 +16310,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16019,7 +16323,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -16064,7 +16368,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16076,7 +16380,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16089,7 +16393,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -16143,7 +16447,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16155,7 +16459,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16168,7 +16472,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -16189,7 +16493,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16201,7 +16505,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16214,7 +16518,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -16252,7 +16556,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16264,7 +16568,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16277,7 +16581,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -16335,7 +16639,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16347,7 +16651,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16360,7 +16664,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -16397,7 +16701,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16409,7 +16713,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16422,7 +16726,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{249}
+	return file_atoll_proto_rawDescGZIP(), []int{255}
 }
 
 func (x *Key) GetKey() []byte {
@@ -16473,7 +16777,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16485,7 +16789,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16498,7 +16802,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{250}
+	return file_atoll_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -16548,7 +16852,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16560,7 +16864,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16573,7 +16877,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{251}
+	return file_atoll_proto_rawDescGZIP(), []int{257}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -16620,7 +16924,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16632,7 +16936,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16645,7 +16949,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{252}
+	return file_atoll_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -16708,7 +17012,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16720,7 +17024,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16733,7 +17037,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{253}
+	return file_atoll_proto_rawDescGZIP(), []int{259}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -16766,7 +17070,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16778,7 +17082,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16791,7 +17095,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{254}
+	return file_atoll_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -16809,7 +17113,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16821,7 +17125,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16834,7 +17138,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{255}
+	return file_atoll_proto_rawDescGZIP(), []int{261}
 }
 
 type AddNodeResponse struct {
@@ -16847,7 +17151,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16859,7 +17163,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16872,7 +17176,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{256}
+	return file_atoll_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -16899,7 +17203,26 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06remove\x18\x02 \x01(\bR\x06remove\x12\x16\n" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\")\n" +
 	"\x11DrainHostResponse\x12\x14\n" +
-	"\x05nodes\x18\x01 \x03(\rR\x05nodes\"\xb8\x01\n" +
+	"\x05nodes\x18\x01 \x03(\rR\x05nodes\"\x93\x01\n" +
+	"\x17StartMaintenanceRequest\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x125\n" +
+	"\bduration\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\bduration\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x14\n" +
+	"\x05force\x18\x04 \x01(\bR\x05force\"\x89\x01\n" +
+	"\x18StartMaintenanceResponse\x120\n" +
+	"\x05until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12\x1f\n" +
+	"\vhanded_over\x18\x03 \x01(\x05R\n" +
+	"handedOver\"+\n" +
+	"\x15EndMaintenanceRequest\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\".\n" +
+	"\x16EndMaintenanceResponse\x12\x14\n" +
+	"\x05ended\x18\x01 \x01(\bR\x05ended\"\x16\n" +
+	"\x14HandOverMediaRequest\"L\n" +
+	"\x15HandOverMediaResponse\x12\x1f\n" +
+	"\vhanded_over\x18\x01 \x01(\x05R\n" +
+	"handedOver\x12\x12\n" +
+	"\x04kept\x18\x02 \x01(\x05R\x04kept\"\xb8\x01\n" +
 	"\n" +
 	"Encryption\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x15\n" +
@@ -18301,9 +18624,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\vCreateToken\x12\x1c.atoll.v1.CreateTokenRequest\x1a\x1d.atoll.v1.CreateTokenResponse\x125\n" +
 	"\x04Join\x12\x15.atoll.v1.JoinRequest\x1a\x16.atoll.v1.JoinResponse\x12P\n" +
 	"\rParseQuantity\x12\x1e.atoll.v1.ParseQuantityRequest\x1a\x1f.atoll.v1.ParseQuantityResponse\x12V\n" +
-	"\x0fFinalizeUpgrade\x12 .atoll.v1.FinalizeUpgradeRequest\x1a!.atoll.v1.FinalizeUpgradeResponse2S\n" +
+	"\x0fFinalizeUpgrade\x12 .atoll.v1.FinalizeUpgradeRequest\x1a!.atoll.v1.FinalizeUpgradeResponse2\xd5\x02\n" +
 	"\vHostService\x12D\n" +
-	"\tDrainHost\x12\x1a.atoll.v1.DrainHostRequest\x1a\x1b.atoll.v1.DrainHostResponse2\xc7\t\n" +
+	"\tDrainHost\x12\x1a.atoll.v1.DrainHostRequest\x1a\x1b.atoll.v1.DrainHostResponse\x12Y\n" +
+	"\x10StartMaintenance\x12!.atoll.v1.StartMaintenanceRequest\x1a\".atoll.v1.StartMaintenanceResponse\x12S\n" +
+	"\x0eEndMaintenance\x12\x1f.atoll.v1.EndMaintenanceRequest\x1a .atoll.v1.EndMaintenanceResponse\x12P\n" +
+	"\rHandOverMedia\x12\x1e.atoll.v1.HandOverMediaRequest\x1a\x1f.atoll.v1.HandOverMediaResponse2\xc7\t\n" +
 	"\rMemberService\x12V\n" +
 	"\x0fListControllers\x12 .atoll.v1.ListControllersRequest\x1a!.atoll.v1.ListControllersResponse\x12R\n" +
 	"\rAddController\x12\x1e.atoll.v1.AddControllerRequest\x1a!.atoll.v1.ListControllersResponse\x12X\n" +
@@ -18462,700 +18788,714 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 266)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 272)
 var file_atoll_proto_goTypes = []any{
 	(*DrainHostRequest)(nil),          // 0: atoll.v1.DrainHostRequest
 	(*DrainHostResponse)(nil),         // 1: atoll.v1.DrainHostResponse
-	(*Encryption)(nil),                // 2: atoll.v1.Encryption
-	(*GetEncryptionRequest)(nil),      // 3: atoll.v1.GetEncryptionRequest
-	(*GetEncryptionResponse)(nil),     // 4: atoll.v1.GetEncryptionResponse
-	(*PlaintextMedium)(nil),           // 5: atoll.v1.PlaintextMedium
-	(*RotateKeyRequest)(nil),          // 6: atoll.v1.RotateKeyRequest
-	(*RotateKeyResponse)(nil),         // 7: atoll.v1.RotateKeyResponse
-	(*ReloadKeysRequest)(nil),         // 8: atoll.v1.ReloadKeysRequest
-	(*ReloadKeysResponse)(nil),        // 9: atoll.v1.ReloadKeysResponse
-	(*EncryptVolumeRequest)(nil),      // 10: atoll.v1.EncryptVolumeRequest
-	(*ErrorDetail)(nil),               // 11: atoll.v1.ErrorDetail
-	(*GetStatusRequest)(nil),          // 12: atoll.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),         // 13: atoll.v1.GetStatusResponse
-	(*FinalizeUpgradeRequest)(nil),    // 14: atoll.v1.FinalizeUpgradeRequest
-	(*FinalizeUpgradeResponse)(nil),   // 15: atoll.v1.FinalizeUpgradeResponse
-	(*Problem)(nil),                   // 16: atoll.v1.Problem
-	(*Repair)(nil),                    // 17: atoll.v1.Repair
-	(*Scrub)(nil),                     // 18: atoll.v1.Scrub
-	(*KeptMedium)(nil),                // 19: atoll.v1.KeptMedium
-	(*Process)(nil),                   // 20: atoll.v1.Process
-	(*ListNodesRequest)(nil),          // 21: atoll.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),         // 22: atoll.v1.ListNodesResponse
-	(*Node)(nil),                      // 23: atoll.v1.Node
-	(*NodeMove)(nil),                  // 24: atoll.v1.NodeMove
-	(*SetNodeRequest)(nil),            // 25: atoll.v1.SetNodeRequest
-	(*AddDiskRequest)(nil),            // 26: atoll.v1.AddDiskRequest
-	(*GetConfigRequest)(nil),          // 27: atoll.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),         // 28: atoll.v1.GetConfigResponse
-	(*Setting)(nil),                   // 29: atoll.v1.Setting
-	(*ParseQuantityRequest)(nil),      // 30: atoll.v1.ParseQuantityRequest
-	(*ParseQuantityResponse)(nil),     // 31: atoll.v1.ParseQuantityResponse
-	(*DiagnoseRequest)(nil),           // 32: atoll.v1.DiagnoseRequest
-	(*DiagnoseResponse)(nil),          // 33: atoll.v1.DiagnoseResponse
-	(*Finding)(nil),                   // 34: atoll.v1.Finding
-	(*CreateTokenRequest)(nil),        // 35: atoll.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),       // 36: atoll.v1.CreateTokenResponse
-	(*JoinRequest)(nil),               // 37: atoll.v1.JoinRequest
-	(*JoinResponse)(nil),              // 38: atoll.v1.JoinResponse
-	(*ListControllersRequest)(nil),    // 39: atoll.v1.ListControllersRequest
-	(*ListControllersResponse)(nil),   // 40: atoll.v1.ListControllersResponse
-	(*Controller)(nil),                // 41: atoll.v1.Controller
-	(*AddControllerRequest)(nil),      // 42: atoll.v1.AddControllerRequest
-	(*RemoveControllerRequest)(nil),   // 43: atoll.v1.RemoveControllerRequest
-	(*TakeOfficeRequest)(nil),         // 44: atoll.v1.TakeOfficeRequest
-	(*TakeOfficeResponse)(nil),        // 45: atoll.v1.TakeOfficeResponse
-	(*LeaveOfficeRequest)(nil),        // 46: atoll.v1.LeaveOfficeRequest
-	(*LeaveOfficeResponse)(nil),       // 47: atoll.v1.LeaveOfficeResponse
-	(*RenewCertificateRequest)(nil),   // 48: atoll.v1.RenewCertificateRequest
-	(*RenewCertificateResponse)(nil),  // 49: atoll.v1.RenewCertificateResponse
-	(*ListCertificatesRequest)(nil),   // 50: atoll.v1.ListCertificatesRequest
-	(*ListCertificatesResponse)(nil),  // 51: atoll.v1.ListCertificatesResponse
-	(*Authority)(nil),                 // 52: atoll.v1.Authority
-	(*ReplaceAuthorityRequest)(nil),   // 53: atoll.v1.ReplaceAuthorityRequest
-	(*ShareAuthorityRequest)(nil),     // 54: atoll.v1.ShareAuthorityRequest
-	(*ShareAuthorityResponse)(nil),    // 55: atoll.v1.ShareAuthorityResponse
-	(*Certificate)(nil),               // 56: atoll.v1.Certificate
-	(*RevokeCertificateRequest)(nil),  // 57: atoll.v1.RevokeCertificateRequest
-	(*ListTokensRequest)(nil),         // 58: atoll.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 59: atoll.v1.ListTokensResponse
-	(*Token)(nil),                     // 60: atoll.v1.Token
-	(*RevokeTokenRequest)(nil),        // 61: atoll.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 62: atoll.v1.RevokeTokenResponse
-	(*BackupClusterRequest)(nil),      // 63: atoll.v1.BackupClusterRequest
-	(*BackupClusterResponse)(nil),     // 64: atoll.v1.BackupClusterResponse
-	(*Event)(nil),                     // 65: atoll.v1.Event
-	(*ListEventsRequest)(nil),         // 66: atoll.v1.ListEventsRequest
-	(*GetLoadRequest)(nil),            // 67: atoll.v1.GetLoadRequest
-	(*GetLoadResponse)(nil),           // 68: atoll.v1.GetLoadResponse
-	(*MediumLoad)(nil),                // 69: atoll.v1.MediumLoad
-	(*OperationLoad)(nil),             // 70: atoll.v1.OperationLoad
-	(*NodeLoad)(nil),                  // 71: atoll.v1.NodeLoad
-	(*Volume)(nil),                    // 72: atoll.v1.Volume
-	(*Attachment)(nil),                // 73: atoll.v1.Attachment
-	(*AttachVolumeRequest)(nil),       // 74: atoll.v1.AttachVolumeRequest
-	(*AttachVolumeResponse)(nil),      // 75: atoll.v1.AttachVolumeResponse
-	(*FenceVolumeRequest)(nil),        // 76: atoll.v1.FenceVolumeRequest
-	(*FenceVolumeResponse)(nil),       // 77: atoll.v1.FenceVolumeResponse
-	(*FreezeVolumeRequest)(nil),       // 78: atoll.v1.FreezeVolumeRequest
-	(*FreezeVolumeResponse)(nil),      // 79: atoll.v1.FreezeVolumeResponse
-	(*ThawVolumeRequest)(nil),         // 80: atoll.v1.ThawVolumeRequest
-	(*ThawVolumeResponse)(nil),        // 81: atoll.v1.ThawVolumeResponse
-	(*WatchFreezeRequest)(nil),        // 82: atoll.v1.WatchFreezeRequest
-	(*WatchFreezeResponse)(nil),       // 83: atoll.v1.WatchFreezeResponse
-	(*CreateVolumeRequest)(nil),       // 84: atoll.v1.CreateVolumeRequest
-	(*SetRedundancyRequest)(nil),      // 85: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),      // 86: atoll.v1.RecoverVolumeRequest
-	(*MoveVolumeRequest)(nil),         // 87: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),        // 88: atoll.v1.ListVolumesRequest
-	(*CountMediaRequest)(nil),         // 89: atoll.v1.CountMediaRequest
-	(*CountMediaResponse)(nil),        // 90: atoll.v1.CountMediaResponse
-	(*ListVolumesResponse)(nil),       // 91: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),          // 92: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),       // 93: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),       // 94: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),      // 95: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),        // 96: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),       // 97: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                   // 98: atoll.v1.Version
-	(*CreateVersionRequest)(nil),      // 99: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),     // 100: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),          // 101: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),         // 102: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),        // 103: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),       // 104: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),      // 105: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),      // 106: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),      // 107: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),     // 108: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),     // 109: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),     // 110: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),    // 111: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),       // 112: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),            // 113: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),       // 114: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),      // 115: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                     // 116: atoll.v1.Child
-	(*DiffRequest)(nil),               // 117: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),              // 118: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                 // 119: atoll.v1.KeyChange
-	(*Extent)(nil),                    // 120: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),        // 121: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),       // 122: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),        // 123: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),       // 124: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),       // 125: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),        // 126: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),       // 127: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),         // 128: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),        // 129: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                     // 130: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),      // 131: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),    // 132: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),   // 133: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),      // 134: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),     // 135: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),           // 136: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),             // 137: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),        // 138: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),      // 139: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                    // 140: atoll.v1.Limits
-	(*Limit)(nil),                     // 141: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),           // 142: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                     // 143: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),          // 144: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                // 145: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),        // 146: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),          // 147: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),         // 148: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),       // 149: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),         // 150: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),        // 151: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                      // 152: atoll.v1.User
-	(*CreateUserRequest)(nil),         // 153: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),          // 154: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),         // 155: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),         // 156: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),       // 157: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),        // 158: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),       // 159: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),         // 160: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),        // 161: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                      // 162: atoll.v1.Task
-	(*ListTasksRequest)(nil),          // 163: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),         // 164: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),            // 165: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),         // 166: atoll.v1.CancelTaskRequest
-	(*Remote)(nil),                    // 167: atoll.v1.Remote
-	(*CopyState)(nil),                 // 168: atoll.v1.CopyState
-	(*RemoteSummary)(nil),             // 169: atoll.v1.RemoteSummary
-	(*Copy)(nil),                      // 170: atoll.v1.Copy
-	(*RemoteWork)(nil),                // 171: atoll.v1.RemoteWork
-	(*RemoteTasks)(nil),               // 172: atoll.v1.RemoteTasks
-	(*RestoredCluster)(nil),           // 173: atoll.v1.RestoredCluster
-	(*AddRemoteRequest)(nil),          // 174: atoll.v1.AddRemoteRequest
-	(*CheckRemoteRequest)(nil),        // 175: atoll.v1.CheckRemoteRequest
-	(*CheckRemoteResponse)(nil),       // 176: atoll.v1.CheckRemoteResponse
-	(*ListRemotesRequest)(nil),        // 177: atoll.v1.ListRemotesRequest
-	(*ListRemotesResponse)(nil),       // 178: atoll.v1.ListRemotesResponse
-	(*SetRemoteRateRequest)(nil),      // 179: atoll.v1.SetRemoteRateRequest
-	(*RemoveRemoteRequest)(nil),       // 180: atoll.v1.RemoveRemoteRequest
-	(*RemoveRemoteResponse)(nil),      // 181: atoll.v1.RemoveRemoteResponse
-	(*CopyToRemoteRequest)(nil),       // 182: atoll.v1.CopyToRemoteRequest
-	(*SetRemoteScheduleRequest)(nil),  // 183: atoll.v1.SetRemoteScheduleRequest
-	(*RemoteRule)(nil),                // 184: atoll.v1.RemoteRule
-	(*UnprotectedMedia)(nil),          // 185: atoll.v1.UnprotectedMedia
-	(*SetRemoteRuleRequest)(nil),      // 186: atoll.v1.SetRemoteRuleRequest
-	(*SetRemoteRuleResponse)(nil),     // 187: atoll.v1.SetRemoteRuleResponse
-	(*UpdateRemoteRuleRequest)(nil),   // 188: atoll.v1.UpdateRemoteRuleRequest
-	(*RemoveRemoteRuleRequest)(nil),   // 189: atoll.v1.RemoveRemoteRuleRequest
-	(*RemoveRemoteRuleResponse)(nil),  // 190: atoll.v1.RemoveRemoteRuleResponse
-	(*ListRemoteRulesRequest)(nil),    // 191: atoll.v1.ListRemoteRulesRequest
-	(*ListRemoteRulesResponse)(nil),   // 192: atoll.v1.ListRemoteRulesResponse
-	(*ListCopiesRequest)(nil),         // 193: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),        // 194: atoll.v1.ListCopiesResponse
-	(*RemoteScrub)(nil),               // 195: atoll.v1.RemoteScrub
-	(*SetRemoteScrubRequest)(nil),     // 196: atoll.v1.SetRemoteScrubRequest
-	(*RestoreLoss)(nil),               // 197: atoll.v1.RestoreLoss
-	(*LostRange)(nil),                 // 198: atoll.v1.LostRange
-	(*VerifyRemoteRequest)(nil),       // 199: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),  // 200: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),        // 201: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),              // 202: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 203: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 204: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 205: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 206: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 207: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 208: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 209: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 210: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 211: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 212: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 213: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 214: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 215: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 216: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 217: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 218: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 219: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 220: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 221: atoll.v1.Client
-	(*Mirror)(nil),                    // 222: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),       // 223: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),        // 224: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),       // 225: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),       // 226: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),         // 227: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),      // 228: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),       // 229: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),       // 230: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),      // 231: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),       // 232: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),      // 233: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),        // 234: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),       // 235: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),              // 236: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),              // 237: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),     // 238: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),    // 239: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),       // 240: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),      // 241: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 242: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 243: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 244: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 245: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 246: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 247: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 248: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 249: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 250: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 251: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 252: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 253: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 254: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 255: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 256: atoll.v1.AddNodeResponse
-	nil,                               // 257: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 258: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 259: atoll.v1.Version.PropertiesEntry
-	nil,                               // 260: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 261: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 262: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 263: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 264: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 265: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 266: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 267: google.protobuf.Duration
+	(*StartMaintenanceRequest)(nil),   // 2: atoll.v1.StartMaintenanceRequest
+	(*StartMaintenanceResponse)(nil),  // 3: atoll.v1.StartMaintenanceResponse
+	(*EndMaintenanceRequest)(nil),     // 4: atoll.v1.EndMaintenanceRequest
+	(*EndMaintenanceResponse)(nil),    // 5: atoll.v1.EndMaintenanceResponse
+	(*HandOverMediaRequest)(nil),      // 6: atoll.v1.HandOverMediaRequest
+	(*HandOverMediaResponse)(nil),     // 7: atoll.v1.HandOverMediaResponse
+	(*Encryption)(nil),                // 8: atoll.v1.Encryption
+	(*GetEncryptionRequest)(nil),      // 9: atoll.v1.GetEncryptionRequest
+	(*GetEncryptionResponse)(nil),     // 10: atoll.v1.GetEncryptionResponse
+	(*PlaintextMedium)(nil),           // 11: atoll.v1.PlaintextMedium
+	(*RotateKeyRequest)(nil),          // 12: atoll.v1.RotateKeyRequest
+	(*RotateKeyResponse)(nil),         // 13: atoll.v1.RotateKeyResponse
+	(*ReloadKeysRequest)(nil),         // 14: atoll.v1.ReloadKeysRequest
+	(*ReloadKeysResponse)(nil),        // 15: atoll.v1.ReloadKeysResponse
+	(*EncryptVolumeRequest)(nil),      // 16: atoll.v1.EncryptVolumeRequest
+	(*ErrorDetail)(nil),               // 17: atoll.v1.ErrorDetail
+	(*GetStatusRequest)(nil),          // 18: atoll.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),         // 19: atoll.v1.GetStatusResponse
+	(*FinalizeUpgradeRequest)(nil),    // 20: atoll.v1.FinalizeUpgradeRequest
+	(*FinalizeUpgradeResponse)(nil),   // 21: atoll.v1.FinalizeUpgradeResponse
+	(*Problem)(nil),                   // 22: atoll.v1.Problem
+	(*Repair)(nil),                    // 23: atoll.v1.Repair
+	(*Scrub)(nil),                     // 24: atoll.v1.Scrub
+	(*KeptMedium)(nil),                // 25: atoll.v1.KeptMedium
+	(*Process)(nil),                   // 26: atoll.v1.Process
+	(*ListNodesRequest)(nil),          // 27: atoll.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),         // 28: atoll.v1.ListNodesResponse
+	(*Node)(nil),                      // 29: atoll.v1.Node
+	(*NodeMove)(nil),                  // 30: atoll.v1.NodeMove
+	(*SetNodeRequest)(nil),            // 31: atoll.v1.SetNodeRequest
+	(*AddDiskRequest)(nil),            // 32: atoll.v1.AddDiskRequest
+	(*GetConfigRequest)(nil),          // 33: atoll.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),         // 34: atoll.v1.GetConfigResponse
+	(*Setting)(nil),                   // 35: atoll.v1.Setting
+	(*ParseQuantityRequest)(nil),      // 36: atoll.v1.ParseQuantityRequest
+	(*ParseQuantityResponse)(nil),     // 37: atoll.v1.ParseQuantityResponse
+	(*DiagnoseRequest)(nil),           // 38: atoll.v1.DiagnoseRequest
+	(*DiagnoseResponse)(nil),          // 39: atoll.v1.DiagnoseResponse
+	(*Finding)(nil),                   // 40: atoll.v1.Finding
+	(*CreateTokenRequest)(nil),        // 41: atoll.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),       // 42: atoll.v1.CreateTokenResponse
+	(*JoinRequest)(nil),               // 43: atoll.v1.JoinRequest
+	(*JoinResponse)(nil),              // 44: atoll.v1.JoinResponse
+	(*ListControllersRequest)(nil),    // 45: atoll.v1.ListControllersRequest
+	(*ListControllersResponse)(nil),   // 46: atoll.v1.ListControllersResponse
+	(*Controller)(nil),                // 47: atoll.v1.Controller
+	(*AddControllerRequest)(nil),      // 48: atoll.v1.AddControllerRequest
+	(*RemoveControllerRequest)(nil),   // 49: atoll.v1.RemoveControllerRequest
+	(*TakeOfficeRequest)(nil),         // 50: atoll.v1.TakeOfficeRequest
+	(*TakeOfficeResponse)(nil),        // 51: atoll.v1.TakeOfficeResponse
+	(*LeaveOfficeRequest)(nil),        // 52: atoll.v1.LeaveOfficeRequest
+	(*LeaveOfficeResponse)(nil),       // 53: atoll.v1.LeaveOfficeResponse
+	(*RenewCertificateRequest)(nil),   // 54: atoll.v1.RenewCertificateRequest
+	(*RenewCertificateResponse)(nil),  // 55: atoll.v1.RenewCertificateResponse
+	(*ListCertificatesRequest)(nil),   // 56: atoll.v1.ListCertificatesRequest
+	(*ListCertificatesResponse)(nil),  // 57: atoll.v1.ListCertificatesResponse
+	(*Authority)(nil),                 // 58: atoll.v1.Authority
+	(*ReplaceAuthorityRequest)(nil),   // 59: atoll.v1.ReplaceAuthorityRequest
+	(*ShareAuthorityRequest)(nil),     // 60: atoll.v1.ShareAuthorityRequest
+	(*ShareAuthorityResponse)(nil),    // 61: atoll.v1.ShareAuthorityResponse
+	(*Certificate)(nil),               // 62: atoll.v1.Certificate
+	(*RevokeCertificateRequest)(nil),  // 63: atoll.v1.RevokeCertificateRequest
+	(*ListTokensRequest)(nil),         // 64: atoll.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 65: atoll.v1.ListTokensResponse
+	(*Token)(nil),                     // 66: atoll.v1.Token
+	(*RevokeTokenRequest)(nil),        // 67: atoll.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 68: atoll.v1.RevokeTokenResponse
+	(*BackupClusterRequest)(nil),      // 69: atoll.v1.BackupClusterRequest
+	(*BackupClusterResponse)(nil),     // 70: atoll.v1.BackupClusterResponse
+	(*Event)(nil),                     // 71: atoll.v1.Event
+	(*ListEventsRequest)(nil),         // 72: atoll.v1.ListEventsRequest
+	(*GetLoadRequest)(nil),            // 73: atoll.v1.GetLoadRequest
+	(*GetLoadResponse)(nil),           // 74: atoll.v1.GetLoadResponse
+	(*MediumLoad)(nil),                // 75: atoll.v1.MediumLoad
+	(*OperationLoad)(nil),             // 76: atoll.v1.OperationLoad
+	(*NodeLoad)(nil),                  // 77: atoll.v1.NodeLoad
+	(*Volume)(nil),                    // 78: atoll.v1.Volume
+	(*Attachment)(nil),                // 79: atoll.v1.Attachment
+	(*AttachVolumeRequest)(nil),       // 80: atoll.v1.AttachVolumeRequest
+	(*AttachVolumeResponse)(nil),      // 81: atoll.v1.AttachVolumeResponse
+	(*FenceVolumeRequest)(nil),        // 82: atoll.v1.FenceVolumeRequest
+	(*FenceVolumeResponse)(nil),       // 83: atoll.v1.FenceVolumeResponse
+	(*FreezeVolumeRequest)(nil),       // 84: atoll.v1.FreezeVolumeRequest
+	(*FreezeVolumeResponse)(nil),      // 85: atoll.v1.FreezeVolumeResponse
+	(*ThawVolumeRequest)(nil),         // 86: atoll.v1.ThawVolumeRequest
+	(*ThawVolumeResponse)(nil),        // 87: atoll.v1.ThawVolumeResponse
+	(*WatchFreezeRequest)(nil),        // 88: atoll.v1.WatchFreezeRequest
+	(*WatchFreezeResponse)(nil),       // 89: atoll.v1.WatchFreezeResponse
+	(*CreateVolumeRequest)(nil),       // 90: atoll.v1.CreateVolumeRequest
+	(*SetRedundancyRequest)(nil),      // 91: atoll.v1.SetRedundancyRequest
+	(*RecoverVolumeRequest)(nil),      // 92: atoll.v1.RecoverVolumeRequest
+	(*MoveVolumeRequest)(nil),         // 93: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),        // 94: atoll.v1.ListVolumesRequest
+	(*CountMediaRequest)(nil),         // 95: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),        // 96: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),       // 97: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),          // 98: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),       // 99: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),       // 100: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),      // 101: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),        // 102: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),       // 103: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                   // 104: atoll.v1.Version
+	(*CreateVersionRequest)(nil),      // 105: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),     // 106: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),          // 107: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),         // 108: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),        // 109: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),       // 110: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),      // 111: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),      // 112: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),      // 113: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),     // 114: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),     // 115: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),     // 116: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),    // 117: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),       // 118: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),            // 119: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),       // 120: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),      // 121: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                     // 122: atoll.v1.Child
+	(*DiffRequest)(nil),               // 123: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),              // 124: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                 // 125: atoll.v1.KeyChange
+	(*Extent)(nil),                    // 126: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),        // 127: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),       // 128: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),        // 129: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),       // 130: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),       // 131: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),        // 132: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),       // 133: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),         // 134: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),        // 135: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                     // 136: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),      // 137: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),    // 138: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),   // 139: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),      // 140: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),     // 141: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),           // 142: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),             // 143: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),        // 144: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),      // 145: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                    // 146: atoll.v1.Limits
+	(*Limit)(nil),                     // 147: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),           // 148: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                     // 149: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),          // 150: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                // 151: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),        // 152: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),          // 153: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),         // 154: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),       // 155: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),         // 156: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),        // 157: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                      // 158: atoll.v1.User
+	(*CreateUserRequest)(nil),         // 159: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),          // 160: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),         // 161: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),         // 162: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),       // 163: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),        // 164: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),       // 165: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),         // 166: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),        // 167: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                      // 168: atoll.v1.Task
+	(*ListTasksRequest)(nil),          // 169: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),         // 170: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),            // 171: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),         // 172: atoll.v1.CancelTaskRequest
+	(*Remote)(nil),                    // 173: atoll.v1.Remote
+	(*CopyState)(nil),                 // 174: atoll.v1.CopyState
+	(*RemoteSummary)(nil),             // 175: atoll.v1.RemoteSummary
+	(*Copy)(nil),                      // 176: atoll.v1.Copy
+	(*RemoteWork)(nil),                // 177: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),               // 178: atoll.v1.RemoteTasks
+	(*RestoredCluster)(nil),           // 179: atoll.v1.RestoredCluster
+	(*AddRemoteRequest)(nil),          // 180: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),        // 181: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),       // 182: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),        // 183: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),       // 184: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),      // 185: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),       // 186: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),      // 187: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),       // 188: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),  // 189: atoll.v1.SetRemoteScheduleRequest
+	(*RemoteRule)(nil),                // 190: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),          // 191: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),      // 192: atoll.v1.SetRemoteRuleRequest
+	(*SetRemoteRuleResponse)(nil),     // 193: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),   // 194: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),   // 195: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),  // 196: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),    // 197: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),   // 198: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),         // 199: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),        // 200: atoll.v1.ListCopiesResponse
+	(*RemoteScrub)(nil),               // 201: atoll.v1.RemoteScrub
+	(*SetRemoteScrubRequest)(nil),     // 202: atoll.v1.SetRemoteScrubRequest
+	(*RestoreLoss)(nil),               // 203: atoll.v1.RestoreLoss
+	(*LostRange)(nil),                 // 204: atoll.v1.LostRange
+	(*VerifyRemoteRequest)(nil),       // 205: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 206: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 207: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 208: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 209: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 210: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 211: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 212: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 213: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 214: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 215: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 216: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 217: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 218: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 219: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 220: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 221: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 222: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 223: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 224: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 225: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 226: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 227: atoll.v1.Client
+	(*Mirror)(nil),                    // 228: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 229: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 230: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 231: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 232: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 233: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 234: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 235: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 236: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 237: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 238: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 239: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 240: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 241: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 242: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 243: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 244: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 245: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),       // 246: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),      // 247: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 248: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 249: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 250: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 251: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 252: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 253: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 254: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 255: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 256: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 257: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 258: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 259: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 260: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 261: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 262: atoll.v1.AddNodeResponse
+	nil,                               // 263: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 264: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 265: atoll.v1.Version.PropertiesEntry
+	nil,                               // 266: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 267: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 268: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 269: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 270: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 271: atoll.v1.MirrorMedium.PropertiesEntry
+	(*durationpb.Duration)(nil),       // 272: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),     // 273: google.protobuf.Timestamp
 }
 var file_atoll_proto_depIdxs = []int32{
-	2,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
-	5,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
-	20,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	266, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
-	17,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
-	18,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
-	19,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
-	16,  // 7: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
-	2,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
-	169, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	185, // 10: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	267, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	266, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	266, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
-	23,  // 14: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	267, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	266, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
-	24,  // 17: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
-	29,  // 18: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	267, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
-	34,  // 20: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	267, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	266, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	41,  // 23: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	56,  // 24: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	52,  // 25: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	266, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	266, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	267, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	266, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	266, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	60,  // 31: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	266, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	266, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	266, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	266, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	266, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	69,  // 37: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	71,  // 38: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	70,  // 39: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	267, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	267, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	266, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	257, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	140, // 44: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	266, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	73,  // 46: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	168, // 47: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	266, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	73,  // 49: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	73,  // 50: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	258, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	140, // 52: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	72,  // 53: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	72,  // 54: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	266, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	266, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	259, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	260, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	98,  // 59: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	99,  // 60: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	98,  // 61: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	98,  // 62: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	98,  // 63: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	98,  // 64: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	261, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	116, // 66: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	120, // 67: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	119, // 68: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	262, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	266, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	263, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	130, // 72: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	264, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	141, // 74: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	141, // 75: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	141, // 76: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	141, // 77: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	141, // 78: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	141, // 79: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	140, // 80: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	266, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	266, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	266, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	266, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	145, // 85: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	266, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	266, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	152, // 88: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	267, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	266, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	266, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	266, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	171, // 93: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	162, // 94: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	195, // 95: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	266, // 96: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	266, // 97: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	266, // 98: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	267, // 99: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	168, // 100: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	266, // 101: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	266, // 102: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	197, // 103: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
-	11,  // 104: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	162, // 105: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	173, // 106: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	266, // 107: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	167, // 108: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	167, // 109: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	167, // 110: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	169, // 111: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	168, // 112: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	267, // 113: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	266, // 114: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	184, // 115: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	184, // 116: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	185, // 117: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	170, // 118: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	170, // 119: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	267, // 120: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	266, // 121: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	267, // 122: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	198, // 123: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	266, // 124: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	267, // 125: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	203, // 126: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	267, // 127: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	266, // 128: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	266, // 129: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	267, // 130: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	210, // 131: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	266, // 132: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	211, // 133: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	211, // 134: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	211, // 135: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	211, // 136: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	211, // 137: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	266, // 138: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	16,  // 139: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	218, // 140: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	221, // 141: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	266, // 142: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	267, // 143: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	266, // 144: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	16,  // 145: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	267, // 146: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	222, // 147: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	267, // 148: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	222, // 149: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	267, // 150: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	236, // 151: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	237, // 152: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	265, // 153: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	267, // 154: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	266, // 155: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	237, // 156: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	120, // 157: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	246, // 158: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	266, // 159: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	249, // 160: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	266, // 161: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	249, // 162: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	252, // 163: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	266, // 164: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	252, // 165: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	267, // 166: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	12,  // 167: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	21,  // 168: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	25,  // 169: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	26,  // 170: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	27,  // 171: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	32,  // 172: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	35,  // 173: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	37,  // 174: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	30,  // 175: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	14,  // 176: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	0,   // 177: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	39,  // 178: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	42,  // 179: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	43,  // 180: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	44,  // 181: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	46,  // 182: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	48,  // 183: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	50,  // 184: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	57,  // 185: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	53,  // 186: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	54,  // 187: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	58,  // 188: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	61,  // 189: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	63,  // 190: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	66,  // 191: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	67,  // 192: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	84,  // 193: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	88,  // 194: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	92,  // 195: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	89,  // 196: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	93,  // 197: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	94,  // 198: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	96,  // 199: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	85,  // 200: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	86,  // 201: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	87,  // 202: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	74,  // 203: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	76,  // 204: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	78,  // 205: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	80,  // 206: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	82,  // 207: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	99,  // 208: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	101, // 209: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	103, // 210: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	104, // 211: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	106, // 212: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	107, // 213: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	109, // 214: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	110, // 215: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	112, // 216: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	113, // 217: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	114, // 218: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	117, // 219: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	121, // 220: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	123, // 221: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	125, // 222: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	126, // 223: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	128, // 224: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	131, // 225: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	132, // 226: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	134, // 227: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	136, // 228: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	137, // 229: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	138, // 230: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	139, // 231: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	144, // 232: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	142, // 233: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	146, // 234: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	147, // 235: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	149, // 236: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	150, // 237: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	153, // 238: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	154, // 239: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	156, // 240: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	160, // 241: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	157, // 242: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	158, // 243: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	163, // 244: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	165, // 245: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	166, // 246: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	174, // 247: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	175, // 248: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	177, // 249: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	179, // 250: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	180, // 251: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	182, // 252: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	183, // 253: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	186, // 254: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	188, // 255: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	189, // 256: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	191, // 257: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	193, // 258: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	199, // 259: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	196, // 260: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	200, // 261: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	201, // 262: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	202, // 263: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	204, // 264: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	206, // 265: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	223, // 266: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	224, // 267: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	226, // 268: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	227, // 269: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	228, // 270: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	229, // 271: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	230, // 272: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	232, // 273: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	234, // 274: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	238, // 275: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	240, // 276: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	242, // 277: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	244, // 278: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	208, // 279: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	212, // 280: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	214, // 281: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	216, // 282: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	219, // 283: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	247, // 284: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	250, // 285: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	3,   // 286: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	6,   // 287: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	8,   // 288: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	10,  // 289: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	253, // 290: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	255, // 291: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	13,  // 292: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	22,  // 293: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	23,  // 294: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	23,  // 295: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	28,  // 296: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	33,  // 297: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	36,  // 298: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	38,  // 299: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	31,  // 300: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	15,  // 301: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	1,   // 302: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	40,  // 303: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	40,  // 304: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	40,  // 305: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	45,  // 306: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	47,  // 307: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	49,  // 308: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	51,  // 309: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	56,  // 310: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	51,  // 311: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	55,  // 312: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	59,  // 313: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	62,  // 314: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	64,  // 315: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	65,  // 316: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	68,  // 317: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	72,  // 318: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	91,  // 319: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	72,  // 320: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	90,  // 321: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	72,  // 322: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	95,  // 323: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	97,  // 324: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	72,  // 325: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	72,  // 326: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	72,  // 327: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	75,  // 328: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	77,  // 329: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	79,  // 330: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	81,  // 331: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	83,  // 332: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	100, // 333: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	102, // 334: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	100, // 335: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	105, // 336: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	98,  // 337: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	108, // 338: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	98,  // 339: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	111, // 340: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	72,  // 341: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	162, // 342: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	115, // 343: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	118, // 344: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	122, // 345: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	124, // 346: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	98,  // 347: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	127, // 348: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	129, // 349: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	130, // 350: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	133, // 351: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	135, // 352: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	130, // 353: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	130, // 354: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	130, // 355: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	130, // 356: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	140, // 357: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	143, // 358: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	145, // 359: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	148, // 360: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	130, // 361: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	151, // 362: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	152, // 363: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	155, // 364: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	152, // 365: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	161, // 366: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	152, // 367: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	159, // 368: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	164, // 369: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	162, // 370: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	162, // 371: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	167, // 372: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	176, // 373: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	178, // 374: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	167, // 375: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	181, // 376: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	172, // 377: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 378: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	187, // 379: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	184, // 380: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	190, // 381: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	192, // 382: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	194, // 383: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	172, // 384: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	195, // 385: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	172, // 386: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	172, // 387: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	203, // 388: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	205, // 389: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	207, // 390: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	222, // 391: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	225, // 392: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	222, // 393: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	222, // 394: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	222, // 395: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	222, // 396: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	231, // 397: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	233, // 398: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	235, // 399: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	239, // 400: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	241, // 401: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	243, // 402: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	245, // 403: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	209, // 404: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	213, // 405: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	215, // 406: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	217, // 407: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	220, // 408: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	248, // 409: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	251, // 410: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	4,   // 411: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	7,   // 412: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	9,   // 413: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	162, // 414: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	254, // 415: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	256, // 416: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	292, // [292:417] is the sub-list for method output_type
-	167, // [167:292] is the sub-list for method input_type
-	167, // [167:167] is the sub-list for extension type_name
-	167, // [167:167] is the sub-list for extension extendee
-	0,   // [0:167] is the sub-list for field type_name
+	272, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
+	273, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
+	8,   // 2: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
+	11,  // 3: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
+	26,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
+	273, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	23,  // 6: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
+	24,  // 7: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
+	25,  // 8: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
+	22,  // 9: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
+	8,   // 10: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
+	175, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	191, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	272, // 13: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	273, // 14: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	273, // 15: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	29,  // 16: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
+	272, // 17: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	273, // 18: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	30,  // 19: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
+	35,  // 20: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	272, // 21: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	40,  // 22: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	272, // 23: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	273, // 24: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	47,  // 25: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	62,  // 26: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	58,  // 27: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	273, // 28: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	273, // 29: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	272, // 30: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	273, // 31: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	273, // 32: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	66,  // 33: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	273, // 34: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	273, // 35: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	273, // 36: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	273, // 37: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	273, // 38: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	75,  // 39: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	77,  // 40: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	76,  // 41: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	272, // 42: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	272, // 43: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	273, // 44: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	263, // 45: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	146, // 46: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	273, // 47: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	79,  // 48: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	174, // 49: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	273, // 50: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	79,  // 51: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	79,  // 52: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	264, // 53: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	146, // 54: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	78,  // 55: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	78,  // 56: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	273, // 57: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	273, // 58: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	265, // 59: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	266, // 60: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	104, // 61: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	105, // 62: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	104, // 63: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	104, // 64: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	104, // 65: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	104, // 66: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	267, // 67: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	122, // 68: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	126, // 69: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	125, // 70: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	268, // 71: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	273, // 72: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	269, // 73: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	136, // 74: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	270, // 75: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	147, // 76: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	147, // 77: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	147, // 78: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	147, // 79: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	147, // 80: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	147, // 81: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	146, // 82: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	273, // 83: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	273, // 84: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	273, // 85: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	273, // 86: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	151, // 87: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	273, // 88: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	273, // 89: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	158, // 90: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	272, // 91: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	273, // 92: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	273, // 93: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	273, // 94: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	177, // 95: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	168, // 96: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	201, // 97: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	273, // 98: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	273, // 99: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	273, // 100: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	272, // 101: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	174, // 102: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	273, // 103: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	273, // 104: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	203, // 105: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	17,  // 106: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	168, // 107: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	179, // 108: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	273, // 109: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	173, // 110: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	173, // 111: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	173, // 112: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	175, // 113: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	174, // 114: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	272, // 115: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	273, // 116: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	190, // 117: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	190, // 118: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	191, // 119: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	176, // 120: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	176, // 121: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	272, // 122: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	273, // 123: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	272, // 124: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	204, // 125: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	273, // 126: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	272, // 127: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	209, // 128: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	272, // 129: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	273, // 130: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	273, // 131: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	272, // 132: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	216, // 133: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	273, // 134: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	217, // 135: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	217, // 136: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	217, // 137: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	217, // 138: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	217, // 139: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	273, // 140: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	22,  // 141: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	224, // 142: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	227, // 143: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	273, // 144: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	272, // 145: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	273, // 146: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	22,  // 147: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	272, // 148: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	228, // 149: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	272, // 150: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	228, // 151: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	272, // 152: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	242, // 153: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	243, // 154: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	271, // 155: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	272, // 156: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	273, // 157: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	243, // 158: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	126, // 159: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	252, // 160: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	273, // 161: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	255, // 162: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	273, // 163: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	255, // 164: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	258, // 165: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	273, // 166: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	258, // 167: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	272, // 168: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	18,  // 169: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	27,  // 170: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	31,  // 171: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	32,  // 172: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	33,  // 173: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	38,  // 174: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	41,  // 175: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	43,  // 176: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	36,  // 177: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 178: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	0,   // 179: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 180: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 181: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 182: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	45,  // 183: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	48,  // 184: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	49,  // 185: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	50,  // 186: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	52,  // 187: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	54,  // 188: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	56,  // 189: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	63,  // 190: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	59,  // 191: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	60,  // 192: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	64,  // 193: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	67,  // 194: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	69,  // 195: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	72,  // 196: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	73,  // 197: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	90,  // 198: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	94,  // 199: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	98,  // 200: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	95,  // 201: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	99,  // 202: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	100, // 203: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	102, // 204: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	91,  // 205: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	92,  // 206: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	93,  // 207: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	80,  // 208: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	82,  // 209: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	84,  // 210: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	86,  // 211: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	88,  // 212: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	105, // 213: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	107, // 214: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	109, // 215: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	110, // 216: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	112, // 217: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	113, // 218: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	115, // 219: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	116, // 220: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	118, // 221: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	119, // 222: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	120, // 223: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	123, // 224: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	127, // 225: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	129, // 226: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	131, // 227: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	132, // 228: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	134, // 229: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	137, // 230: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	138, // 231: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	140, // 232: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	142, // 233: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	143, // 234: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	144, // 235: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	145, // 236: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	150, // 237: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	148, // 238: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	152, // 239: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	153, // 240: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	155, // 241: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	156, // 242: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	159, // 243: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	160, // 244: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	162, // 245: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	166, // 246: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	163, // 247: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	164, // 248: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	169, // 249: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	171, // 250: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	172, // 251: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	180, // 252: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	181, // 253: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	183, // 254: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	185, // 255: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	186, // 256: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	188, // 257: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	189, // 258: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	192, // 259: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	194, // 260: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	195, // 261: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	197, // 262: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	199, // 263: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	205, // 264: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	202, // 265: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	206, // 266: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	207, // 267: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	208, // 268: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	210, // 269: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	212, // 270: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	229, // 271: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	230, // 272: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	232, // 273: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	233, // 274: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	234, // 275: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	235, // 276: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	236, // 277: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	238, // 278: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	240, // 279: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	244, // 280: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	246, // 281: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	248, // 282: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	250, // 283: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	214, // 284: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	218, // 285: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	220, // 286: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	222, // 287: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	225, // 288: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	253, // 289: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	256, // 290: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	9,   // 291: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 292: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 293: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 294: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	259, // 295: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	261, // 296: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	19,  // 297: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	28,  // 298: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	29,  // 299: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	29,  // 300: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	34,  // 301: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	39,  // 302: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	42,  // 303: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	44,  // 304: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	37,  // 305: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 306: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	1,   // 307: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 308: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 309: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 310: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	46,  // 311: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	46,  // 312: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	46,  // 313: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	51,  // 314: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	53,  // 315: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	55,  // 316: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	57,  // 317: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	62,  // 318: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	57,  // 319: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	61,  // 320: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	65,  // 321: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	68,  // 322: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	70,  // 323: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	71,  // 324: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	74,  // 325: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	78,  // 326: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	97,  // 327: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	78,  // 328: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	96,  // 329: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	78,  // 330: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	101, // 331: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	103, // 332: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	78,  // 333: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	78,  // 334: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	78,  // 335: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	81,  // 336: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	83,  // 337: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	85,  // 338: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	87,  // 339: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	89,  // 340: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	106, // 341: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	108, // 342: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	106, // 343: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	111, // 344: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	104, // 345: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	114, // 346: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	104, // 347: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	117, // 348: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	78,  // 349: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	168, // 350: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	121, // 351: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	124, // 352: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	128, // 353: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	130, // 354: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	104, // 355: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	133, // 356: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	135, // 357: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	136, // 358: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	139, // 359: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	141, // 360: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	136, // 361: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	136, // 362: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	136, // 363: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	136, // 364: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	146, // 365: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	149, // 366: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	151, // 367: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	154, // 368: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	136, // 369: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	157, // 370: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	158, // 371: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	161, // 372: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	158, // 373: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	167, // 374: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	158, // 375: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	165, // 376: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	170, // 377: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	168, // 378: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	168, // 379: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	173, // 380: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	182, // 381: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	184, // 382: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	173, // 383: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	187, // 384: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	178, // 385: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	174, // 386: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	193, // 387: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	190, // 388: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	196, // 389: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	198, // 390: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	200, // 391: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	178, // 392: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	201, // 393: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	178, // 394: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	178, // 395: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	209, // 396: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	211, // 397: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	213, // 398: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	228, // 399: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	231, // 400: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	228, // 401: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	228, // 402: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	228, // 403: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	228, // 404: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	237, // 405: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	239, // 406: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	241, // 407: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	245, // 408: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	247, // 409: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	249, // 410: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	251, // 411: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	215, // 412: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	219, // 413: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	221, // 414: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	223, // 415: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	226, // 416: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	254, // 417: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	257, // 418: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	10,  // 419: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 420: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 421: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	168, // 422: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	260, // 423: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	262, // 424: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	297, // [297:425] is the sub-list for method output_type
+	169, // [169:297] is the sub-list for method input_type
+	169, // [169:169] is the sub-list for extension type_name
+	169, // [169:169] is the sub-list for extension extendee
+	0,   // [0:169] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -19163,21 +19503,21 @@ func file_atoll_proto_init() {
 	if File_atoll_proto != nil {
 		return
 	}
-	file_atoll_proto_msgTypes[30].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[72].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[106].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[130].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[156].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[188].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[196].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[217].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[36].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[78].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[112].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[136].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[162].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[194].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[202].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[223].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   266,
+			NumMessages:   272,
 			NumExtensions: 0,
 			NumServices:   15,
 		},

@@ -102,6 +102,15 @@ const (
 	ClusterServiceFinalizeUpgradeProcedure = "/atoll.v1.ClusterService/FinalizeUpgrade"
 	// HostServiceDrainHostProcedure is the fully-qualified name of the HostService's DrainHost RPC.
 	HostServiceDrainHostProcedure = "/atoll.v1.HostService/DrainHost"
+	// HostServiceStartMaintenanceProcedure is the fully-qualified name of the HostService's
+	// StartMaintenance RPC.
+	HostServiceStartMaintenanceProcedure = "/atoll.v1.HostService/StartMaintenance"
+	// HostServiceEndMaintenanceProcedure is the fully-qualified name of the HostService's
+	// EndMaintenance RPC.
+	HostServiceEndMaintenanceProcedure = "/atoll.v1.HostService/EndMaintenance"
+	// HostServiceHandOverMediaProcedure is the fully-qualified name of the HostService's HandOverMedia
+	// RPC.
+	HostServiceHandOverMediaProcedure = "/atoll.v1.HostService/HandOverMedia"
 	// MemberServiceListControllersProcedure is the fully-qualified name of the MemberService's
 	// ListControllers RPC.
 	MemberServiceListControllersProcedure = "/atoll.v1.MemberService/ListControllers"
@@ -798,6 +807,13 @@ type HostServiceClient interface {
 	// DrainHost drains all nodes of a host, or cancels that. It is refused if the other
 	// hosts cannot take the data.
 	DrainHost(context.Context, *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error)
+	// StartMaintenance checks that the cluster can spare a host, and has its servers hand
+	// over their media. For the stated time they get none, and its nodes are not repaired.
+	StartMaintenance(context.Context, *atollv1.StartMaintenanceRequest) (*atollv1.StartMaintenanceResponse, error)
+	// EndMaintenance ends a host's maintenance early.
+	EndMaintenance(context.Context, *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error)
+	// HandOverMedia has the answering server hand over its media. Servers call it.
+	HandOverMedia(context.Context, *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error)
 }
 
 // NewHostServiceClient constructs a client for the atoll.v1.HostService service. By default, it
@@ -817,12 +833,33 @@ func NewHostServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(hostServiceMethods.ByName("DrainHost")),
 			connect.WithClientOptions(opts...),
 		),
+		startMaintenance: connect.NewClient[atollv1.StartMaintenanceRequest, atollv1.StartMaintenanceResponse](
+			httpClient,
+			baseURL+HostServiceStartMaintenanceProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("StartMaintenance")),
+			connect.WithClientOptions(opts...),
+		),
+		endMaintenance: connect.NewClient[atollv1.EndMaintenanceRequest, atollv1.EndMaintenanceResponse](
+			httpClient,
+			baseURL+HostServiceEndMaintenanceProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("EndMaintenance")),
+			connect.WithClientOptions(opts...),
+		),
+		handOverMedia: connect.NewClient[atollv1.HandOverMediaRequest, atollv1.HandOverMediaResponse](
+			httpClient,
+			baseURL+HostServiceHandOverMediaProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("HandOverMedia")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // hostServiceClient implements HostServiceClient.
 type hostServiceClient struct {
-	drainHost *connect.Client[atollv1.DrainHostRequest, atollv1.DrainHostResponse]
+	drainHost        *connect.Client[atollv1.DrainHostRequest, atollv1.DrainHostResponse]
+	startMaintenance *connect.Client[atollv1.StartMaintenanceRequest, atollv1.StartMaintenanceResponse]
+	endMaintenance   *connect.Client[atollv1.EndMaintenanceRequest, atollv1.EndMaintenanceResponse]
+	handOverMedia    *connect.Client[atollv1.HandOverMediaRequest, atollv1.HandOverMediaResponse]
 }
 
 // DrainHost calls atoll.v1.HostService.DrainHost.
@@ -834,11 +871,45 @@ func (c *hostServiceClient) DrainHost(ctx context.Context, req *atollv1.DrainHos
 	return nil, err
 }
 
+// StartMaintenance calls atoll.v1.HostService.StartMaintenance.
+func (c *hostServiceClient) StartMaintenance(ctx context.Context, req *atollv1.StartMaintenanceRequest) (*atollv1.StartMaintenanceResponse, error) {
+	response, err := c.startMaintenance.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// EndMaintenance calls atoll.v1.HostService.EndMaintenance.
+func (c *hostServiceClient) EndMaintenance(ctx context.Context, req *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error) {
+	response, err := c.endMaintenance.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// HandOverMedia calls atoll.v1.HostService.HandOverMedia.
+func (c *hostServiceClient) HandOverMedia(ctx context.Context, req *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error) {
+	response, err := c.handOverMedia.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // HostServiceHandler is an implementation of the atoll.v1.HostService service.
 type HostServiceHandler interface {
 	// DrainHost drains all nodes of a host, or cancels that. It is refused if the other
 	// hosts cannot take the data.
 	DrainHost(context.Context, *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error)
+	// StartMaintenance checks that the cluster can spare a host, and has its servers hand
+	// over their media. For the stated time they get none, and its nodes are not repaired.
+	StartMaintenance(context.Context, *atollv1.StartMaintenanceRequest) (*atollv1.StartMaintenanceResponse, error)
+	// EndMaintenance ends a host's maintenance early.
+	EndMaintenance(context.Context, *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error)
+	// HandOverMedia has the answering server hand over its media. Servers call it.
+	HandOverMedia(context.Context, *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error)
 }
 
 // NewHostServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -854,10 +925,34 @@ func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(hostServiceMethods.ByName("DrainHost")),
 		connect.WithHandlerOptions(opts...),
 	)
+	hostServiceStartMaintenanceHandler := connect.NewUnaryHandlerSimple(
+		HostServiceStartMaintenanceProcedure,
+		svc.StartMaintenance,
+		connect.WithSchema(hostServiceMethods.ByName("StartMaintenance")),
+		connect.WithHandlerOptions(opts...),
+	)
+	hostServiceEndMaintenanceHandler := connect.NewUnaryHandlerSimple(
+		HostServiceEndMaintenanceProcedure,
+		svc.EndMaintenance,
+		connect.WithSchema(hostServiceMethods.ByName("EndMaintenance")),
+		connect.WithHandlerOptions(opts...),
+	)
+	hostServiceHandOverMediaHandler := connect.NewUnaryHandlerSimple(
+		HostServiceHandOverMediaProcedure,
+		svc.HandOverMedia,
+		connect.WithSchema(hostServiceMethods.ByName("HandOverMedia")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.HostService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case HostServiceDrainHostProcedure:
 			hostServiceDrainHostHandler.ServeHTTP(w, r)
+		case HostServiceStartMaintenanceProcedure:
+			hostServiceStartMaintenanceHandler.ServeHTTP(w, r)
+		case HostServiceEndMaintenanceProcedure:
+			hostServiceEndMaintenanceHandler.ServeHTTP(w, r)
+		case HostServiceHandOverMediaProcedure:
+			hostServiceHandOverMediaHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -869,6 +964,18 @@ type UnimplementedHostServiceHandler struct{}
 
 func (UnimplementedHostServiceHandler) DrainHost(context.Context, *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.DrainHost is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) StartMaintenance(context.Context, *atollv1.StartMaintenanceRequest) (*atollv1.StartMaintenanceResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.StartMaintenance is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) EndMaintenance(context.Context, *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.EndMaintenance is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) HandOverMedia(context.Context, *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.HandOverMedia is not implemented"))
 }
 
 // MemberServiceClient is a client for the atoll.v1.MemberService service.

@@ -1,0 +1,104 @@
+package controller
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// Absence is what would follow if a host went down.
+type Absence struct {
+	Obstacles []string // The cluster cannot spare the host for these reasons.
+	Warnings  []string // It would go on, with less in reserve.
+}
+
+// JudgeAbsence tells whether the cluster can spare a host, while those in maintenance are away too.
+// voters are the servers whose etcd members vote; there are none with an external etcd.
+func JudgeAbsence(st *catalog.State, host string, voters []string) (a Absence) {
+	rest := without(st, func(h string) bool { return h == host || st.Maintenance.Has(h) })
+	votes := 0
+	for _, member := range voters {
+		if anyProcess(rest, func(p catalog.Process) bool { return p.Member == member }) {
+			votes++
+		}
+	}
+	if len(voters) > 0 && votes <= len(voters)/2 {
+		a.Obstacles = append(a.Obstacles, fmt.Sprintf("%d of %d controllers would run, which is no quorum", votes, len(voters)))
+	}
+	isGateway := func(p catalog.Process) bool { return slices.Contains(p.Roles, gatewayRole) }
+	if anyProcess(st, isGateway) && !anyProcess(rest, isGateway) {
+		a.Obstacles = append(a.Obstacles, "no gateway would be left to serve the media")
+	}
+	if nodes := HostNodes(st, host); len(nodes) > 0 {
+		a.judgeData(rest, nodes)
+	}
+	if anyProcess(st, func(p catalog.Process) bool { return p.Level < catalog.LevelRules }) {
+		a.Warnings = append(a.Warnings, "servers of older releases ignore maintenance; if one of them leads, it starts repair as usual")
+	}
+	if others := slices.DeleteFunc(st.Maintenance.Hosts(), func(h string) bool { return h == host }); len(others) > 0 && len(a.Obstacles) > 0 {
+		a.Obstacles = append(a.Obstacles, "hosts in maintenance count as down: "+strings.Join(others, ", "))
+	}
+	return a
+}
+
+// judgeData adds what becomes of the data when the nodes are down, as they are in rest.
+func (a *Absence) judgeData(rest *catalog.State, nodes []atoll.NodeID) {
+	h := &judge{st: rest}
+	h.nodes()
+	h.copysets()
+	for _, p := range h.problems {
+		if p.Severity == critical {
+			a.Obstacles = append(a.Obstacles, "without it, "+p.Text)
+		} else if strings.HasPrefix(p.Code, "too-few-") {
+			a.Warnings = append(a.Warnings, "without it, "+p.Text)
+		}
+	}
+	incomplete := 0
+	for key := range rest.Defects {
+		if key.Code == catalog.DefectIncomplete {
+			incomplete++
+		}
+	}
+	if incomplete > 0 { // The host may have the only replica of some segment.
+		a.Obstacles = append(a.Obstacles, fmt.Sprintf("%d %s replicas that repair has yet to make", incomplete, plural(incomplete, "medium lacks", "media lack")))
+	}
+	for _, set := range rest.Copysets {
+		here := slices.ContainsFunc(set.Nodes, func(id atoll.NodeID) bool { return slices.Contains(nodes, id) })
+		if here && readableMembers(rest, set) == needs(rest, set) {
+			a.Warnings = append(a.Warnings, "without it, some data may have no redundancy left")
+			break
+		}
+	}
+}
+
+// without returns the state as it would be with some hosts down.
+func without(st *catalog.State, away func(host string) bool) *catalog.State {
+	rest := *st
+	rest.Nodes, rest.Processes = maps.Clone(st.Nodes), maps.Clone(st.Processes)
+	maps.DeleteFunc(rest.Processes, func(_ atoll.UUID, p catalog.Process) bool { return away(p.Host) })
+	for id, n := range rest.Nodes {
+		if away(n.Host) {
+			n.Up, n.Report = false, catalog.NodeReport{}
+			rest.Nodes[id] = n
+		}
+	}
+	return &rest
+}
+
+func anyProcess(st *catalog.State, is func(catalog.Process) bool) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(st.Processes)), is)
+}
+
+// maintenance notes the hosts in maintenance.
+func (h *judge) maintenance() {
+	for _, host := range h.st.Maintenance.Hosts() {
+		h.add(note, "host-maintenance", fmt.Sprintf(`it ends by itself, or with "atoll host resume %s"`, host),
+			"host %s is in maintenance until %s UTC: it gets no media, and its absence starts no repair",
+			host, h.st.Maintenance[host].UTC().Format(time.DateTime)).Object = host
+	}
+}
