@@ -58,14 +58,15 @@ running server.`,
 				}
 				return cfg.CheckStart()
 			}
-			log, err := newLogger(cfg.LogLevel, cfg.LogFormat)
+			level, err := parseLevel(cfg.LogLevel)
 			if err != nil {
 				return err
 			}
+			log := slog.New(withoutRepeats(newHandler(level, cfg.LogFormat)))
 			// What libraries print by themselves would break a log in JSON.
 			stdlog.SetFlags(0)
 			stdlog.SetOutput(slog.NewLogLogger(log.Handler(), slog.LevelInfo).Writer())
-			srv, err := server.StartAndWait(cmd.Context(), cfg, server.Options{Log: log, Version: buildVersion(), OwnsProcess: true, Faults: os.Getenv(faultsEnv) != "", MountHolder: mountHolder})
+			srv, err := server.StartAndWait(cmd.Context(), cfg, server.Options{Log: log, LogLevel: level, Version: buildVersion(), OwnsProcess: true, Faults: os.Getenv(faultsEnv) != "", MountHolder: mountHolder})
 			if err != nil && cmd.Context().Err() != nil {
 				log.Info("stop requested during the start", "err", err)
 				return nil
@@ -100,13 +101,25 @@ func notify(log *slog.Logger, state string) {
 
 // newLogger logs to standard error.
 func newLogger(level, format string) (*slog.Logger, error) {
-	var l slog.Level
+	l, err := parseLevel(level)
+	if err != nil {
+		return nil, err
+	}
+	return slog.New(newHandler(l, format)), nil
+}
+
+func parseLevel(level string) (*slog.LevelVar, error) {
+	l := new(slog.LevelVar)
 	if err := l.UnmarshalText([]byte(strings.ToUpper(level))); err != nil {
 		return nil, fmt.Errorf("log level %q: want debug, info, warn or error: %w", level, atoll.ErrInvalid)
 	}
-	opts := &slog.HandlerOptions{Level: l}
+	return l, nil
+}
+
+func newHandler(level slog.Leveler, format string) slog.Handler {
+	opts := &slog.HandlerOptions{Level: level}
 	if format == "json" {
-		return slog.New(slog.NewJSONHandler(os.Stderr, opts)), nil
+		return slog.NewJSONHandler(os.Stderr, opts)
 	}
-	return slog.New(slog.NewTextHandler(os.Stderr, opts)), nil
+	return slog.NewTextHandler(os.Stderr, opts)
 }

@@ -31,6 +31,7 @@ type Backend interface {
 	AddDisk(ctx context.Context, req *atollv1.AddDiskRequest) (*atollv1.Node, error)
 	FinalizeUpgrade(ctx context.Context, req *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
 	Config(ctx context.Context) ([]*atollv1.Setting, error)
+	SetConfig(ctx context.Context, req *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)
 	Diagnose(ctx context.Context) ([]*atollv1.Finding, error)
 	CreateToken(ctx context.Context, ttl time.Duration) (token string, expires time.Time, err error)
 	Join(ctx context.Context, req *atollv1.JoinRequest) (*atollv1.JoinResponse, error)

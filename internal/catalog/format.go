@@ -24,6 +24,7 @@ import (
 //	/atoll/1/state/authorities          Authorities: whose certificates are taken
 //	/atoll/1/state/encryption           Encryption: the id of the cluster's key
 //	/atoll/1/state/maintenance          Maintenance: until when, for each host
+//	/atoll/1/state/overrides            Overrides of the servers' settings
 //	/atoll/1/state/elect/<name>       * served: who was elected
 //	/atoll/1/state/copies/<n>           null: some medium wants n copies
 //	/atoll/1/state/codes/<k>+<m>        null: some medium wants shards of this code

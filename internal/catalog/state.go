@@ -31,6 +31,7 @@ type State struct {
 	Generation   int64                // Each restore raises it.
 	Fullness     Fullness             // who may add nothing to the catalog
 	Maintenance  Maintenance          // These hosts are in maintenance.
+	Overrides    Overrides            // These values replace the servers' own settings.
 	Rev          int64                // of the last change seen
 
 	Remotes      map[string]Remote            // by name
@@ -268,6 +269,9 @@ func (v *view) set(r *raw, kv KeyValue) error {
 	case key == keyMaintenance:
 		v.Maintenance = nil // Earlier states share the old map.
 		return decode(kv, &v.Maintenance)
+	case key == keyOverrides:
+		v.Overrides = Overrides{}
+		return decode(kv, &v.Overrides)
 	case key == keyGeneration:
 		return decode(kv, &v.Generation)
 	case key == keyFull:

@@ -274,7 +274,7 @@ func (a *App) movesText(n *atollv1.Node) string {
 
 func (a *App) configCommand() *cobra.Command {
 	var origin bool
-	cmd := &cobra.Command{Use: "config", Short: "Show a server's settings", GroupID: "look"}
+	cmd := &cobra.Command{Use: "config", Short: "Show a server's settings, or change some at all servers", GroupID: "look"}
 	show := &cobra.Command{
 		Use:   "show",
 		Short: "Show the running server's settings",
@@ -306,7 +306,7 @@ func (a *App) configCommand() *cobra.Command {
 		},
 	}
 	show.Flags().BoolVar(&origin, "origin", false, "also show where each value comes from")
-	cmd.AddCommand(show)
+	cmd.AddCommand(append(a.configVerbs(), show)...)
 	return cmd
 }
 

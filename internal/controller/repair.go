@@ -118,7 +118,7 @@ type repairer struct {
 }
 
 func newRepairer(st *catalog.State, now time.Time, after time.Duration) *repairer {
-	if after <= 0 {
+	if after = cmp.Or(st.Overrides.RepairAfter, after); after <= 0 {
 		after = DefaultRepairAfter
 	}
 	r := &repairer{st: st, now: now, after: after, incoming: map[atoll.NodeID]int{}, member: map[atoll.NodeID]int{},

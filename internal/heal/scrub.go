@@ -80,7 +80,7 @@ func (s *scrubber) run(ctx context.Context) {
 	s.unrepaired = map[atoll.SegmentID]int64{}
 	s.recheck = s.mark.Now.Damaged > s.mark.Now.Repaired || s.mark.Last.Damaged > s.mark.Last.Repaired
 	s.report()
-	ctx = qos.WithPacer(ctx, &limiter{rate: s.h.opts.ScrubRate, users: s.h.opts.Users})
+	ctx = qos.WithPacer(ctx, &limiter{rate: func() int64 { return s.h.opts.ScrubRate }, users: s.h.opts.Users})
 	for ctx.Err() == nil && s.h.opts.Local()[s.id] == s.node {
 		if s.review(ctx); !s.ready() {
 			if retry.Sleep(ctx, scrubIdle) != nil {

@@ -53,7 +53,7 @@ func newWorker(h *Healer, id atoll.NodeID, node Node) *worker {
 	w := &worker{h: h, id: id, node: node, seen: map[atoll.CopysetID]time.Time{}, stalled: map[atoll.CopysetID]time.Time{},
 		verified: map[atoll.SegmentID]atoll.BlockNo{}, places: map[atoll.CopysetID]atoll.NodeID{}, tried: map[atoll.MediumID]time.Time{}}
 	w.told = time.Now()
-	w.pacer = &limiter{rate: h.opts.Rate, users: h.opts.Users}
+	w.pacer = &limiter{rate: h.repairRate, users: h.opts.Users}
 	w.mu.at = time.Now()
 	return w
 }

@@ -97,7 +97,7 @@ func (c *comparer) gathered(st *catalog.State) error {
 	for n := range st.Copies {
 		least = min(least, n)
 	}
-	if up > 0 && len(missing) < least-1 && time.Since(c.began) >= c.w.opts.RepairFrom {
+	if up > 0 && len(missing) < least-1 && time.Since(c.began) >= cmp.Or(c.w.cat.State().Overrides.RepairAfter, c.w.opts.RepairFrom) {
 		return nil
 	}
 	slices.Sort(missing)

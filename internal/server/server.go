@@ -55,6 +55,9 @@ type Options struct {
 	Demo    bool // a throw-away cluster; implies Faults
 	Faults  bool // serve the calls that break nodes, for tests of clusters
 
+	// LogLevel, if set, is the level of Log, which then follows "atoll config set log-level".
+	LogLevel *slog.LevelVar
+
 	// OwnsProcess says that all memory of the process is this server's. Only then does the server
 	// limit the garbage collector, and shrink its caches or refuse clients when the heap is large.
 	OwnsProcess bool
@@ -190,6 +193,9 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 		s.wg.Go(func() { s.membership.Promote(bg) })
 	}
 	s.wg.Go(func() { s.events.Run(bg, s.cat) })
+	if o.LogLevel != nil {
+		s.wg.Go(func() { s.followLogLevel(bg) })
+	}
 	if !o.offline {
 		s.onStop(s.monitor.Start(bg))
 		s.env.Listen.HandlePeers(route.ProbeALPN, route.AnswerProbes)

@@ -60,6 +60,8 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 		}
 	case *atollv1.FinalizeUpgradeRequest:
 		c.What = fmt.Sprint("finalize the upgrade at format level ", response[atollv1.FinalizeUpgradeResponse](c).GetLevel())
+	case *atollv1.SetConfigRequest:
+		c.What = "set to " + cmp.Or(q.Value, "each server's own value")
 	case *atollv1.DrainHostRequest:
 		if q.Cancel {
 			c.What = "undrain host"

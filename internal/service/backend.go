@@ -143,9 +143,6 @@ func (b *Backend) Nodes(context.Context) ([]*atollv1.Node, error) {
 	return out, nil
 }
 
-// Config implements api.Backend.
-func (b *Backend) Config(context.Context) ([]*atollv1.Setting, error) { return b.opts.Settings(), nil }
-
 // defaultReplicas returns the number of replicas of a volume that specifies none.
 func (b *Backend) defaultReplicas() int {
 	return controller.DefaultCopies(b.cat.State(), b.opts.Replicas)

@@ -51,6 +51,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.ClusterServiceSetNodeProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceAddDiskProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceGetConfigProcedure, who: admins},
+		{procedure: rpcs.ClusterServiceSetConfigProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceCreateTokenProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceFinalizeUpgradeProcedure, who: admins},
 

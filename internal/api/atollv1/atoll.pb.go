@@ -2469,7 +2469,7 @@ type Setting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Value         string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	Origin        string                 `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"` // default, flag, env ATOLL_X, file PATH:LINE
+	Origin        string                 `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"` // default, flag, env ATOLL_X, file PATH:LINE, atoll config set
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2525,6 +2525,94 @@ func (x *Setting) GetOrigin() string {
 	return ""
 }
 
+type SetConfigRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Value         string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"` // empty: each server's own setting applies again
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetConfigRequest) Reset() {
+	*x = SetConfigRequest{}
+	mi := &file_atoll_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetConfigRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetConfigRequest) ProtoMessage() {}
+
+func (x *SetConfigRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetConfigRequest.ProtoReflect.Descriptor instead.
+func (*SetConfigRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *SetConfigRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetConfigRequest) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+type SetConfigResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetConfigResponse) Reset() {
+	*x = SetConfigResponse{}
+	mi := &file_atoll_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetConfigResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetConfigResponse) ProtoMessage() {}
+
+func (x *SetConfigResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetConfigResponse.ProtoReflect.Descriptor instead.
+func (*SetConfigResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{37}
+}
+
 // Exactly one of size, rate and duration is set.
 type ParseQuantityRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2538,7 +2626,7 @@ type ParseQuantityRequest struct {
 
 func (x *ParseQuantityRequest) Reset() {
 	*x = ParseQuantityRequest{}
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2638,7 @@ func (x *ParseQuantityRequest) String() string {
 func (*ParseQuantityRequest) ProtoMessage() {}
 
 func (x *ParseQuantityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2651,7 @@ func (x *ParseQuantityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParseQuantityRequest.ProtoReflect.Descriptor instead.
 func (*ParseQuantityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{36}
+	return file_atoll_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ParseQuantityRequest) GetSize() string {
@@ -2605,7 +2693,7 @@ type ParseQuantityResponse struct {
 
 func (x *ParseQuantityResponse) Reset() {
 	*x = ParseQuantityResponse{}
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2617,7 +2705,7 @@ func (x *ParseQuantityResponse) String() string {
 func (*ParseQuantityResponse) ProtoMessage() {}
 
 func (x *ParseQuantityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2630,7 +2718,7 @@ func (x *ParseQuantityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParseQuantityResponse.ProtoReflect.Descriptor instead.
 func (*ParseQuantityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{37}
+	return file_atoll_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ParseQuantityResponse) GetBytes() int64 {
@@ -2662,7 +2750,7 @@ type DiagnoseRequest struct {
 
 func (x *DiagnoseRequest) Reset() {
 	*x = DiagnoseRequest{}
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2674,7 +2762,7 @@ func (x *DiagnoseRequest) String() string {
 func (*DiagnoseRequest) ProtoMessage() {}
 
 func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2687,7 +2775,7 @@ func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseRequest.ProtoReflect.Descriptor instead.
 func (*DiagnoseRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{38}
+	return file_atoll_proto_rawDescGZIP(), []int{40}
 }
 
 type DiagnoseResponse struct {
@@ -2699,7 +2787,7 @@ type DiagnoseResponse struct {
 
 func (x *DiagnoseResponse) Reset() {
 	*x = DiagnoseResponse{}
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2711,7 +2799,7 @@ func (x *DiagnoseResponse) String() string {
 func (*DiagnoseResponse) ProtoMessage() {}
 
 func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2724,7 +2812,7 @@ func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseResponse.ProtoReflect.Descriptor instead.
 func (*DiagnoseResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{39}
+	return file_atoll_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DiagnoseResponse) GetFindings() []*Finding {
@@ -2746,7 +2834,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2758,7 +2846,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2771,7 +2859,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{40}
+	return file_atoll_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Finding) GetLevel() string {
@@ -2811,7 +2899,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2823,7 +2911,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2836,7 +2924,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{41}
+	return file_atoll_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CreateTokenRequest) GetTtl() *durationpb.Duration {
@@ -2856,7 +2944,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2868,7 +2956,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2881,7 +2969,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{42}
+	return file_atoll_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CreateTokenResponse) GetToken() string {
@@ -2912,7 +3000,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2924,7 +3012,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2937,7 +3025,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{43}
+	return file_atoll_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -2997,7 +3085,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3009,7 +3097,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3022,7 +3110,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{44}
+	return file_atoll_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -3082,7 +3170,7 @@ type ListControllersRequest struct {
 
 func (x *ListControllersRequest) Reset() {
 	*x = ListControllersRequest{}
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3094,7 +3182,7 @@ func (x *ListControllersRequest) String() string {
 func (*ListControllersRequest) ProtoMessage() {}
 
 func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3107,7 +3195,7 @@ func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersRequest.ProtoReflect.Descriptor instead.
 func (*ListControllersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{45}
+	return file_atoll_proto_rawDescGZIP(), []int{47}
 }
 
 type ListControllersResponse struct {
@@ -3119,7 +3207,7 @@ type ListControllersResponse struct {
 
 func (x *ListControllersResponse) Reset() {
 	*x = ListControllersResponse{}
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3131,7 +3219,7 @@ func (x *ListControllersResponse) String() string {
 func (*ListControllersResponse) ProtoMessage() {}
 
 func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3144,7 +3232,7 @@ func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersResponse.ProtoReflect.Descriptor instead.
 func (*ListControllersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{46}
+	return file_atoll_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListControllersResponse) GetControllers() []*Controller {
@@ -3169,7 +3257,7 @@ type Controller struct {
 
 func (x *Controller) Reset() {
 	*x = Controller{}
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3181,7 +3269,7 @@ func (x *Controller) String() string {
 func (*Controller) ProtoMessage() {}
 
 func (x *Controller) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3194,7 +3282,7 @@ func (x *Controller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Controller.ProtoReflect.Descriptor instead.
 func (*Controller) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{47}
+	return file_atoll_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Controller) GetId() string {
@@ -3256,7 +3344,7 @@ type AddControllerRequest struct {
 
 func (x *AddControllerRequest) Reset() {
 	*x = AddControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3268,7 +3356,7 @@ func (x *AddControllerRequest) String() string {
 func (*AddControllerRequest) ProtoMessage() {}
 
 func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3281,7 +3369,7 @@ func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddControllerRequest.ProtoReflect.Descriptor instead.
 func (*AddControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{48}
+	return file_atoll_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *AddControllerRequest) GetServer() string {
@@ -3307,7 +3395,7 @@ type RemoveControllerRequest struct {
 
 func (x *RemoveControllerRequest) Reset() {
 	*x = RemoveControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3319,7 +3407,7 @@ func (x *RemoveControllerRequest) String() string {
 func (*RemoveControllerRequest) ProtoMessage() {}
 
 func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3332,7 +3420,7 @@ func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveControllerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{49}
+	return file_atoll_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RemoveControllerRequest) GetServer() string {
@@ -3352,7 +3440,7 @@ type TakeOfficeRequest struct {
 
 func (x *TakeOfficeRequest) Reset() {
 	*x = TakeOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3364,7 +3452,7 @@ func (x *TakeOfficeRequest) String() string {
 func (*TakeOfficeRequest) ProtoMessage() {}
 
 func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3377,7 +3465,7 @@ func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeRequest.ProtoReflect.Descriptor instead.
 func (*TakeOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{50}
+	return file_atoll_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *TakeOfficeRequest) GetCa() []byte {
@@ -3402,7 +3490,7 @@ type TakeOfficeResponse struct {
 
 func (x *TakeOfficeResponse) Reset() {
 	*x = TakeOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3414,7 +3502,7 @@ func (x *TakeOfficeResponse) String() string {
 func (*TakeOfficeResponse) ProtoMessage() {}
 
 func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3427,7 +3515,7 @@ func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeResponse.ProtoReflect.Descriptor instead.
 func (*TakeOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{51}
+	return file_atoll_proto_rawDescGZIP(), []int{53}
 }
 
 type LeaveOfficeRequest struct {
@@ -3438,7 +3526,7 @@ type LeaveOfficeRequest struct {
 
 func (x *LeaveOfficeRequest) Reset() {
 	*x = LeaveOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3450,7 +3538,7 @@ func (x *LeaveOfficeRequest) String() string {
 func (*LeaveOfficeRequest) ProtoMessage() {}
 
 func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3463,7 +3551,7 @@ func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeRequest.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{52}
+	return file_atoll_proto_rawDescGZIP(), []int{54}
 }
 
 type LeaveOfficeResponse struct {
@@ -3474,7 +3562,7 @@ type LeaveOfficeResponse struct {
 
 func (x *LeaveOfficeResponse) Reset() {
 	*x = LeaveOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3486,7 +3574,7 @@ func (x *LeaveOfficeResponse) String() string {
 func (*LeaveOfficeResponse) ProtoMessage() {}
 
 func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3499,7 +3587,7 @@ func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeResponse.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{53}
+	return file_atoll_proto_rawDescGZIP(), []int{55}
 }
 
 type RenewCertificateRequest struct {
@@ -3512,7 +3600,7 @@ type RenewCertificateRequest struct {
 
 func (x *RenewCertificateRequest) Reset() {
 	*x = RenewCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3524,7 +3612,7 @@ func (x *RenewCertificateRequest) String() string {
 func (*RenewCertificateRequest) ProtoMessage() {}
 
 func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3537,7 +3625,7 @@ func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RenewCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{54}
+	return file_atoll_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RenewCertificateRequest) GetCsr() []byte {
@@ -3564,7 +3652,7 @@ type RenewCertificateResponse struct {
 
 func (x *RenewCertificateResponse) Reset() {
 	*x = RenewCertificateResponse{}
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3576,7 +3664,7 @@ func (x *RenewCertificateResponse) String() string {
 func (*RenewCertificateResponse) ProtoMessage() {}
 
 func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3589,7 +3677,7 @@ func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateResponse.ProtoReflect.Descriptor instead.
 func (*RenewCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{55}
+	return file_atoll_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RenewCertificateResponse) GetCertificate() []byte {
@@ -3614,7 +3702,7 @@ type ListCertificatesRequest struct {
 
 func (x *ListCertificatesRequest) Reset() {
 	*x = ListCertificatesRequest{}
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3626,7 +3714,7 @@ func (x *ListCertificatesRequest) String() string {
 func (*ListCertificatesRequest) ProtoMessage() {}
 
 func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3639,7 +3727,7 @@ func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesRequest.ProtoReflect.Descriptor instead.
 func (*ListCertificatesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{56}
+	return file_atoll_proto_rawDescGZIP(), []int{58}
 }
 
 type ListCertificatesResponse struct {
@@ -3652,7 +3740,7 @@ type ListCertificatesResponse struct {
 
 func (x *ListCertificatesResponse) Reset() {
 	*x = ListCertificatesResponse{}
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3664,7 +3752,7 @@ func (x *ListCertificatesResponse) String() string {
 func (*ListCertificatesResponse) ProtoMessage() {}
 
 func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3677,7 +3765,7 @@ func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesResponse.ProtoReflect.Descriptor instead.
 func (*ListCertificatesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{57}
+	return file_atoll_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListCertificatesResponse) GetCertificates() []*Certificate {
@@ -3708,7 +3796,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3720,7 +3808,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3733,7 +3821,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{58}
+	return file_atoll_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Authority) GetHash() string {
@@ -3788,7 +3876,7 @@ type ReplaceAuthorityRequest struct {
 
 func (x *ReplaceAuthorityRequest) Reset() {
 	*x = ReplaceAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3800,7 +3888,7 @@ func (x *ReplaceAuthorityRequest) String() string {
 func (*ReplaceAuthorityRequest) ProtoMessage() {}
 
 func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3813,7 +3901,7 @@ func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{59}
+	return file_atoll_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ReplaceAuthorityRequest) GetAfter() *durationpb.Duration {
@@ -3839,7 +3927,7 @@ type ShareAuthorityRequest struct {
 
 func (x *ShareAuthorityRequest) Reset() {
 	*x = ShareAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3851,7 +3939,7 @@ func (x *ShareAuthorityRequest) String() string {
 func (*ShareAuthorityRequest) ProtoMessage() {}
 
 func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3864,7 +3952,7 @@ func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{60}
+	return file_atoll_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ShareAuthorityRequest) GetHash() string {
@@ -3884,7 +3972,7 @@ type ShareAuthorityResponse struct {
 
 func (x *ShareAuthorityResponse) Reset() {
 	*x = ShareAuthorityResponse{}
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3896,7 +3984,7 @@ func (x *ShareAuthorityResponse) String() string {
 func (*ShareAuthorityResponse) ProtoMessage() {}
 
 func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3909,7 +3997,7 @@ func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{61}
+	return file_atoll_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ShareAuthorityResponse) GetCa() []byte {
@@ -3940,7 +4028,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3952,7 +4040,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3965,7 +4053,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{62}
+	return file_atoll_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Certificate) GetServer() string {
@@ -4020,7 +4108,7 @@ type RevokeCertificateRequest struct {
 
 func (x *RevokeCertificateRequest) Reset() {
 	*x = RevokeCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4032,7 +4120,7 @@ func (x *RevokeCertificateRequest) String() string {
 func (*RevokeCertificateRequest) ProtoMessage() {}
 
 func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4045,7 +4133,7 @@ func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RevokeCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{63}
+	return file_atoll_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RevokeCertificateRequest) GetServer() string {
@@ -4070,7 +4158,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4082,7 +4170,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4095,7 +4183,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{64}
+	return file_atoll_proto_rawDescGZIP(), []int{66}
 }
 
 type ListTokensResponse struct {
@@ -4107,7 +4195,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4119,7 +4207,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4132,7 +4220,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{65}
+	return file_atoll_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListTokensResponse) GetTokens() []*Token {
@@ -4153,7 +4241,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4165,7 +4253,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4178,7 +4266,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{66}
+	return file_atoll_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Token) GetId() string {
@@ -4211,7 +4299,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4223,7 +4311,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4236,7 +4324,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{67}
+	return file_atoll_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -4254,7 +4342,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4266,7 +4354,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4279,7 +4367,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{68}
+	return file_atoll_proto_rawDescGZIP(), []int{70}
 }
 
 type BackupClusterRequest struct {
@@ -4290,7 +4378,7 @@ type BackupClusterRequest struct {
 
 func (x *BackupClusterRequest) Reset() {
 	*x = BackupClusterRequest{}
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4302,7 +4390,7 @@ func (x *BackupClusterRequest) String() string {
 func (*BackupClusterRequest) ProtoMessage() {}
 
 func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4315,7 +4403,7 @@ func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterRequest.ProtoReflect.Descriptor instead.
 func (*BackupClusterRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{69}
+	return file_atoll_proto_rawDescGZIP(), []int{71}
 }
 
 type BackupClusterResponse struct {
@@ -4327,7 +4415,7 @@ type BackupClusterResponse struct {
 
 func (x *BackupClusterResponse) Reset() {
 	*x = BackupClusterResponse{}
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4339,7 +4427,7 @@ func (x *BackupClusterResponse) String() string {
 func (*BackupClusterResponse) ProtoMessage() {}
 
 func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4352,7 +4440,7 @@ func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterResponse.ProtoReflect.Descriptor instead.
 func (*BackupClusterResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{70}
+	return file_atoll_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *BackupClusterResponse) GetData() []byte {
@@ -4381,7 +4469,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4393,7 +4481,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4406,7 +4494,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{71}
+	return file_atoll_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Event) GetId() string {
@@ -4500,7 +4588,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4512,7 +4600,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4525,7 +4613,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{72}
+	return file_atoll_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListEventsRequest) GetSince() *timestamppb.Timestamp {
@@ -4578,7 +4666,7 @@ type GetLoadRequest struct {
 
 func (x *GetLoadRequest) Reset() {
 	*x = GetLoadRequest{}
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4590,7 +4678,7 @@ func (x *GetLoadRequest) String() string {
 func (*GetLoadRequest) ProtoMessage() {}
 
 func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4603,7 +4691,7 @@ func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadRequest.ProtoReflect.Descriptor instead.
 func (*GetLoadRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{73}
+	return file_atoll_proto_rawDescGZIP(), []int{75}
 }
 
 // Counters only rise; whoever asks twice gets rates.
@@ -4618,7 +4706,7 @@ type GetLoadResponse struct {
 
 func (x *GetLoadResponse) Reset() {
 	*x = GetLoadResponse{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4630,7 +4718,7 @@ func (x *GetLoadResponse) String() string {
 func (*GetLoadResponse) ProtoMessage() {}
 
 func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4643,7 +4731,7 @@ func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadResponse.ProtoReflect.Descriptor instead.
 func (*GetLoadResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GetLoadResponse) GetTime() *timestamppb.Timestamp {
@@ -4685,7 +4773,7 @@ type MediumLoad struct {
 
 func (x *MediumLoad) Reset() {
 	*x = MediumLoad{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4697,7 +4785,7 @@ func (x *MediumLoad) String() string {
 func (*MediumLoad) ProtoMessage() {}
 
 func (x *MediumLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4710,7 +4798,7 @@ func (x *MediumLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MediumLoad.ProtoReflect.Descriptor instead.
 func (*MediumLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *MediumLoad) GetName() string {
@@ -4794,7 +4882,7 @@ type OperationLoad struct {
 
 func (x *OperationLoad) Reset() {
 	*x = OperationLoad{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4806,7 +4894,7 @@ func (x *OperationLoad) String() string {
 func (*OperationLoad) ProtoMessage() {}
 
 func (x *OperationLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4819,7 +4907,7 @@ func (x *OperationLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationLoad.ProtoReflect.Descriptor instead.
 func (*OperationLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *OperationLoad) GetName() string {
@@ -4859,7 +4947,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4871,7 +4959,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4884,7 +4972,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *NodeLoad) GetId() uint32 {
@@ -4999,7 +5087,7 @@ type Volume struct {
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5011,7 +5099,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5024,7 +5112,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Volume) GetId() string {
@@ -5327,7 +5415,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5339,7 +5427,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5352,7 +5440,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Attachment) GetId() string {
@@ -5404,7 +5492,7 @@ type AttachVolumeRequest struct {
 
 func (x *AttachVolumeRequest) Reset() {
 	*x = AttachVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5416,7 +5504,7 @@ func (x *AttachVolumeRequest) String() string {
 func (*AttachVolumeRequest) ProtoMessage() {}
 
 func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5429,7 +5517,7 @@ func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeRequest.ProtoReflect.Descriptor instead.
 func (*AttachVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *AttachVolumeRequest) GetName() string {
@@ -5483,7 +5571,7 @@ type AttachVolumeResponse struct {
 
 func (x *AttachVolumeResponse) Reset() {
 	*x = AttachVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5495,7 +5583,7 @@ func (x *AttachVolumeResponse) String() string {
 func (*AttachVolumeResponse) ProtoMessage() {}
 
 func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5508,7 +5596,7 @@ func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeResponse.ProtoReflect.Descriptor instead.
 func (*AttachVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *AttachVolumeResponse) GetFenced() []*Attachment {
@@ -5528,7 +5616,7 @@ type FenceVolumeRequest struct {
 
 func (x *FenceVolumeRequest) Reset() {
 	*x = FenceVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5540,7 +5628,7 @@ func (x *FenceVolumeRequest) String() string {
 func (*FenceVolumeRequest) ProtoMessage() {}
 
 func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5553,7 +5641,7 @@ func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FenceVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *FenceVolumeRequest) GetName() string {
@@ -5579,7 +5667,7 @@ type FenceVolumeResponse struct {
 
 func (x *FenceVolumeResponse) Reset() {
 	*x = FenceVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5591,7 +5679,7 @@ func (x *FenceVolumeResponse) String() string {
 func (*FenceVolumeResponse) ProtoMessage() {}
 
 func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5604,7 +5692,7 @@ func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FenceVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *FenceVolumeResponse) GetFenced() []*Attachment {
@@ -5624,7 +5712,7 @@ type FreezeVolumeRequest struct {
 
 func (x *FreezeVolumeRequest) Reset() {
 	*x = FreezeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5636,7 +5724,7 @@ func (x *FreezeVolumeRequest) String() string {
 func (*FreezeVolumeRequest) ProtoMessage() {}
 
 func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5649,7 +5737,7 @@ func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FreezeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *FreezeVolumeRequest) GetName() string {
@@ -5675,7 +5763,7 @@ type FreezeVolumeResponse struct {
 
 func (x *FreezeVolumeResponse) Reset() {
 	*x = FreezeVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5687,7 +5775,7 @@ func (x *FreezeVolumeResponse) String() string {
 func (*FreezeVolumeResponse) ProtoMessage() {}
 
 func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5700,7 +5788,7 @@ func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FreezeVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *FreezeVolumeResponse) GetHosts() []string {
@@ -5720,7 +5808,7 @@ type ThawVolumeRequest struct {
 
 func (x *ThawVolumeRequest) Reset() {
 	*x = ThawVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5732,7 +5820,7 @@ func (x *ThawVolumeRequest) String() string {
 func (*ThawVolumeRequest) ProtoMessage() {}
 
 func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5745,7 +5833,7 @@ func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThawVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ThawVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ThawVolumeRequest) GetName() string {
@@ -5770,7 +5858,7 @@ type ThawVolumeResponse struct {
 
 func (x *ThawVolumeResponse) Reset() {
 	*x = ThawVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5782,7 +5870,7 @@ func (x *ThawVolumeResponse) String() string {
 func (*ThawVolumeResponse) ProtoMessage() {}
 
 func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5795,7 +5883,7 @@ func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThawVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ThawVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 type WatchFreezeRequest struct {
@@ -5810,7 +5898,7 @@ type WatchFreezeRequest struct {
 
 func (x *WatchFreezeRequest) Reset() {
 	*x = WatchFreezeRequest{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5822,7 +5910,7 @@ func (x *WatchFreezeRequest) String() string {
 func (*WatchFreezeRequest) ProtoMessage() {}
 
 func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5835,7 +5923,7 @@ func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchFreezeRequest.ProtoReflect.Descriptor instead.
 func (*WatchFreezeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *WatchFreezeRequest) GetName() string {
@@ -5875,7 +5963,7 @@ type WatchFreezeResponse struct {
 
 func (x *WatchFreezeResponse) Reset() {
 	*x = WatchFreezeResponse{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5887,7 +5975,7 @@ func (x *WatchFreezeResponse) String() string {
 func (*WatchFreezeResponse) ProtoMessage() {}
 
 func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5900,7 +5988,7 @@ func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchFreezeResponse.ProtoReflect.Descriptor instead.
 func (*WatchFreezeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *WatchFreezeResponse) GetId() string {
@@ -5929,7 +6017,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5941,7 +6029,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5954,7 +6042,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -6044,7 +6132,7 @@ type SetRedundancyRequest struct {
 
 func (x *SetRedundancyRequest) Reset() {
 	*x = SetRedundancyRequest{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6056,7 +6144,7 @@ func (x *SetRedundancyRequest) String() string {
 func (*SetRedundancyRequest) ProtoMessage() {}
 
 func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6069,7 +6157,7 @@ func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRedundancyRequest.ProtoReflect.Descriptor instead.
 func (*SetRedundancyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SetRedundancyRequest) GetName() string {
@@ -6095,7 +6183,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6107,7 +6195,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6120,7 +6208,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -6141,7 +6229,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6153,7 +6241,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6166,7 +6254,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -6201,7 +6289,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6213,7 +6301,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6226,7 +6314,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -6259,7 +6347,7 @@ type CountMediaRequest struct {
 
 func (x *CountMediaRequest) Reset() {
 	*x = CountMediaRequest{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6271,7 +6359,7 @@ func (x *CountMediaRequest) String() string {
 func (*CountMediaRequest) ProtoMessage() {}
 
 func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6284,7 +6372,7 @@ func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
 func (*CountMediaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CountMediaRequest) GetNames() []string {
@@ -6303,7 +6391,7 @@ type CountMediaResponse struct {
 
 func (x *CountMediaResponse) Reset() {
 	*x = CountMediaResponse{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6315,7 +6403,7 @@ func (x *CountMediaResponse) String() string {
 func (*CountMediaResponse) ProtoMessage() {}
 
 func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6328,7 +6416,7 @@ func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
 func (*CountMediaResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *CountMediaResponse) GetVolumes() []*Volume {
@@ -6348,7 +6436,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6360,7 +6448,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6373,7 +6461,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -6400,7 +6488,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6412,7 +6500,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6425,7 +6513,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -6453,7 +6541,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6465,7 +6553,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6478,7 +6566,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -6514,7 +6602,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6526,7 +6614,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6539,7 +6627,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -6581,7 +6669,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6593,7 +6681,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6606,7 +6694,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -6641,7 +6729,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6653,7 +6741,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6666,7 +6754,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -6705,7 +6793,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6717,7 +6805,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6730,7 +6818,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -6808,7 +6896,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6820,7 +6908,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6833,7 +6921,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -6975,7 +7063,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6987,7 +7075,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7000,7 +7088,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -7047,7 +7135,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7059,7 +7147,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7072,7 +7160,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -7094,7 +7182,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7106,7 +7194,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7119,7 +7207,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -7151,7 +7239,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7163,7 +7251,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7176,7 +7264,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 type SettleGroupRequest struct {
@@ -7189,7 +7277,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7201,7 +7289,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7214,7 +7302,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -7242,7 +7330,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7254,7 +7342,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7267,7 +7355,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -7303,7 +7391,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7315,7 +7403,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7328,7 +7416,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -7371,7 +7459,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7383,7 +7471,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7396,7 +7484,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -7438,7 +7526,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7450,7 +7538,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7463,7 +7551,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -7498,7 +7586,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7510,7 +7598,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7523,7 +7611,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -7556,7 +7644,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7568,7 +7656,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7581,7 +7669,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -7601,7 +7689,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7613,7 +7701,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7626,7 +7714,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -7653,7 +7741,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7665,7 +7753,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7678,7 +7766,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -7709,7 +7797,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7721,7 +7809,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7734,7 +7822,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -7788,7 +7876,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7800,7 +7888,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7813,7 +7901,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -7833,7 +7921,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7845,7 +7933,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7858,7 +7946,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -7884,7 +7972,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7896,7 +7984,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7909,7 +7997,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -7932,7 +8020,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7944,7 +8032,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7957,7 +8045,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Child) GetName() string {
@@ -8009,7 +8097,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8021,7 +8109,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8034,7 +8122,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -8090,7 +8178,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8102,7 +8190,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8115,7 +8203,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -8150,7 +8238,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8162,7 +8250,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8175,7 +8263,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -8210,7 +8298,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8222,7 +8310,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8235,7 +8323,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -8269,7 +8357,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8281,7 +8369,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8294,7 +8382,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -8320,7 +8408,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8332,7 +8420,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8345,7 +8433,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -8368,7 +8456,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8380,7 +8468,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8393,7 +8481,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -8442,7 +8530,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8454,7 +8542,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8467,7 +8555,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -8505,7 +8593,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8517,7 +8605,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8530,7 +8618,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -8585,7 +8673,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8597,7 +8685,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8610,7 +8698,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -8635,7 +8723,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8647,7 +8735,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8660,7 +8748,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 type KeepImportRequest struct {
@@ -8673,7 +8761,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8685,7 +8773,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8698,7 +8786,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -8723,7 +8811,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8735,7 +8823,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8748,7 +8836,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 type Entry struct {
@@ -8774,7 +8862,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8786,7 +8874,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8799,7 +8887,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Entry) GetPath() string {
@@ -8911,7 +8999,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8923,7 +9011,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8936,7 +9024,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -8969,7 +9057,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8981,7 +9069,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8994,7 +9082,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -9012,7 +9100,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9024,7 +9112,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9037,7 +9125,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 type ListDirectoryRequest struct {
@@ -9052,7 +9140,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9064,7 +9152,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9077,7 +9165,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -9118,7 +9206,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9130,7 +9218,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9143,7 +9231,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -9170,7 +9258,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9182,7 +9270,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9195,7 +9283,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -9224,7 +9312,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9236,7 +9324,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9249,7 +9337,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -9290,7 +9378,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9302,7 +9390,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9315,7 +9403,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -9342,7 +9430,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9354,7 +9442,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9367,7 +9455,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -9399,7 +9487,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9411,7 +9499,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9424,7 +9512,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -9480,7 +9568,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9492,7 +9580,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9505,7 +9593,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -9540,7 +9628,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9552,7 +9640,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9565,7 +9653,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -9599,7 +9687,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9611,7 +9699,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9624,7 +9712,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -9651,7 +9739,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9663,7 +9751,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9676,7 +9764,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -9712,7 +9800,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9724,7 +9812,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9737,7 +9825,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -9828,7 +9916,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9840,7 +9928,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9853,7 +9941,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -9887,7 +9975,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9899,7 +9987,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9912,7 +10000,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -9939,7 +10027,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9951,7 +10039,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9964,7 +10052,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -9993,7 +10081,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10005,7 +10093,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10018,7 +10106,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -10060,7 +10148,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10072,7 +10160,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10085,7 +10173,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -10119,7 +10207,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10131,7 +10219,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10144,7 +10232,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -10177,7 +10265,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10189,7 +10277,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10202,7 +10290,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *User) GetName() string {
@@ -10274,7 +10362,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10286,7 +10374,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10299,7 +10387,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -10345,7 +10433,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10357,7 +10445,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10370,7 +10458,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 type ListUsersResponse struct {
@@ -10382,7 +10470,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10394,7 +10482,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10407,7 +10495,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -10429,7 +10517,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10441,7 +10529,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10454,7 +10542,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -10495,7 +10583,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10507,7 +10595,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10520,7 +10608,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -10547,7 +10635,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10559,7 +10647,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10572,7 +10660,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -10601,7 +10689,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10613,7 +10701,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10626,7 +10714,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -10666,7 +10754,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10678,7 +10766,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10691,7 +10779,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -10709,7 +10797,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10721,7 +10809,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10734,7 +10822,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 type Task struct {
@@ -10757,7 +10845,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10769,7 +10857,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10782,7 +10870,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *Task) GetId() string {
@@ -10878,7 +10966,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10890,7 +10978,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10903,7 +10991,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -10922,7 +11010,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10934,7 +11022,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10947,7 +11035,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -10966,7 +11054,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10978,7 +11066,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10991,7 +11079,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -11010,7 +11098,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11022,7 +11110,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11035,7 +11123,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -11070,7 +11158,7 @@ type Remote struct {
 
 func (x *Remote) Reset() {
 	*x = Remote{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11082,7 +11170,7 @@ func (x *Remote) String() string {
 func (*Remote) ProtoMessage() {}
 
 func (x *Remote) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11095,7 +11183,7 @@ func (x *Remote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remote.ProtoReflect.Descriptor instead.
 func (*Remote) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *Remote) GetName() string {
@@ -11241,7 +11329,7 @@ type CopyState struct {
 
 func (x *CopyState) Reset() {
 	*x = CopyState{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11253,7 +11341,7 @@ func (x *CopyState) String() string {
 func (*CopyState) ProtoMessage() {}
 
 func (x *CopyState) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11266,7 +11354,7 @@ func (x *CopyState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
 func (*CopyState) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *CopyState) GetMedium() string {
@@ -11387,7 +11475,7 @@ type RemoteSummary struct {
 
 func (x *RemoteSummary) Reset() {
 	*x = RemoteSummary{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11399,7 +11487,7 @@ func (x *RemoteSummary) String() string {
 func (*RemoteSummary) ProtoMessage() {}
 
 func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11412,7 +11500,7 @@ func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
 func (*RemoteSummary) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *RemoteSummary) GetName() string {
@@ -11470,7 +11558,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11482,7 +11570,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11495,7 +11583,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *Copy) GetId() string {
@@ -11641,7 +11729,7 @@ type RemoteWork struct {
 
 func (x *RemoteWork) Reset() {
 	*x = RemoteWork{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11653,7 +11741,7 @@ func (x *RemoteWork) String() string {
 func (*RemoteWork) ProtoMessage() {}
 
 func (x *RemoteWork) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11666,7 +11754,7 @@ func (x *RemoteWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
 func (*RemoteWork) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *RemoteWork) GetRemote() string {
@@ -11738,7 +11826,7 @@ type RemoteTasks struct {
 
 func (x *RemoteTasks) Reset() {
 	*x = RemoteTasks{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11750,7 +11838,7 @@ func (x *RemoteTasks) String() string {
 func (*RemoteTasks) ProtoMessage() {}
 
 func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11763,7 +11851,7 @@ func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
 func (*RemoteTasks) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *RemoteTasks) GetTasks() []*Task {
@@ -11816,7 +11904,7 @@ type RestoredCluster struct {
 
 func (x *RestoredCluster) Reset() {
 	*x = RestoredCluster{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11828,7 +11916,7 @@ func (x *RestoredCluster) String() string {
 func (*RestoredCluster) ProtoMessage() {}
 
 func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11841,7 +11929,7 @@ func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoredCluster.ProtoReflect.Descriptor instead.
 func (*RestoredCluster) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *RestoredCluster) GetId() string {
@@ -11896,7 +11984,7 @@ type AddRemoteRequest struct {
 
 func (x *AddRemoteRequest) Reset() {
 	*x = AddRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11908,7 +11996,7 @@ func (x *AddRemoteRequest) String() string {
 func (*AddRemoteRequest) ProtoMessage() {}
 
 func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11921,7 +12009,7 @@ func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
 func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *AddRemoteRequest) GetRemote() *Remote {
@@ -11948,7 +12036,7 @@ type CheckRemoteRequest struct {
 
 func (x *CheckRemoteRequest) Reset() {
 	*x = CheckRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11960,7 +12048,7 @@ func (x *CheckRemoteRequest) String() string {
 func (*CheckRemoteRequest) ProtoMessage() {}
 
 func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11973,7 +12061,7 @@ func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *CheckRemoteRequest) GetRemote() *Remote {
@@ -11998,7 +12086,7 @@ type CheckRemoteResponse struct {
 
 func (x *CheckRemoteResponse) Reset() {
 	*x = CheckRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12010,7 +12098,7 @@ func (x *CheckRemoteResponse) String() string {
 func (*CheckRemoteResponse) ProtoMessage() {}
 
 func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12023,7 +12111,7 @@ func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
 func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 type ListRemotesRequest struct {
@@ -12034,7 +12122,7 @@ type ListRemotesRequest struct {
 
 func (x *ListRemotesRequest) Reset() {
 	*x = ListRemotesRequest{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12046,7 +12134,7 @@ func (x *ListRemotesRequest) String() string {
 func (*ListRemotesRequest) ProtoMessage() {}
 
 func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12059,7 +12147,7 @@ func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 type ListRemotesResponse struct {
@@ -12073,7 +12161,7 @@ type ListRemotesResponse struct {
 
 func (x *ListRemotesResponse) Reset() {
 	*x = ListRemotesResponse{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12085,7 +12173,7 @@ func (x *ListRemotesResponse) String() string {
 func (*ListRemotesResponse) ProtoMessage() {}
 
 func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12098,7 +12186,7 @@ func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *ListRemotesResponse) GetRemotes() []*Remote {
@@ -12132,7 +12220,7 @@ type SetRemoteRateRequest struct {
 
 func (x *SetRemoteRateRequest) Reset() {
 	*x = SetRemoteRateRequest{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12144,7 +12232,7 @@ func (x *SetRemoteRateRequest) String() string {
 func (*SetRemoteRateRequest) ProtoMessage() {}
 
 func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12157,7 +12245,7 @@ func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *SetRemoteRateRequest) GetName() string {
@@ -12184,7 +12272,7 @@ type RemoveRemoteRequest struct {
 
 func (x *RemoveRemoteRequest) Reset() {
 	*x = RemoveRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12196,7 +12284,7 @@ func (x *RemoveRemoteRequest) String() string {
 func (*RemoveRemoteRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12209,7 +12297,7 @@ func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *RemoveRemoteRequest) GetName() string {
@@ -12234,7 +12322,7 @@ type RemoveRemoteResponse struct {
 
 func (x *RemoveRemoteResponse) Reset() {
 	*x = RemoveRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12246,7 +12334,7 @@ func (x *RemoveRemoteResponse) String() string {
 func (*RemoveRemoteResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12259,7 +12347,7 @@ func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 type CopyToRemoteRequest struct {
@@ -12273,7 +12361,7 @@ type CopyToRemoteRequest struct {
 
 func (x *CopyToRemoteRequest) Reset() {
 	*x = CopyToRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12285,7 +12373,7 @@ func (x *CopyToRemoteRequest) String() string {
 func (*CopyToRemoteRequest) ProtoMessage() {}
 
 func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12298,7 +12386,7 @@ func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *CopyToRemoteRequest) GetRemote() string {
@@ -12335,7 +12423,7 @@ type SetRemoteScheduleRequest struct {
 
 func (x *SetRemoteScheduleRequest) Reset() {
 	*x = SetRemoteScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12347,7 +12435,7 @@ func (x *SetRemoteScheduleRequest) String() string {
 func (*SetRemoteScheduleRequest) ProtoMessage() {}
 
 func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12360,7 +12448,7 @@ func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *SetRemoteScheduleRequest) GetRemote() string {
@@ -12416,7 +12504,7 @@ type RemoteRule struct {
 
 func (x *RemoteRule) Reset() {
 	*x = RemoteRule{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12428,7 +12516,7 @@ func (x *RemoteRule) String() string {
 func (*RemoteRule) ProtoMessage() {}
 
 func (x *RemoteRule) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12441,7 +12529,7 @@ func (x *RemoteRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
 func (*RemoteRule) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *RemoteRule) GetName() string {
@@ -12518,7 +12606,7 @@ type UnprotectedMedia struct {
 
 func (x *UnprotectedMedia) Reset() {
 	*x = UnprotectedMedia{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12530,7 +12618,7 @@ func (x *UnprotectedMedia) String() string {
 func (*UnprotectedMedia) ProtoMessage() {}
 
 func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12543,7 +12631,7 @@ func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
 func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *UnprotectedMedia) GetCount() int32 {
@@ -12573,7 +12661,7 @@ type SetRemoteRuleRequest struct {
 
 func (x *SetRemoteRuleRequest) Reset() {
 	*x = SetRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12585,7 +12673,7 @@ func (x *SetRemoteRuleRequest) String() string {
 func (*SetRemoteRuleRequest) ProtoMessage() {}
 
 func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12598,7 +12686,7 @@ func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *SetRemoteRuleRequest) GetName() string {
@@ -12646,7 +12734,7 @@ type SetRemoteRuleResponse struct {
 
 func (x *SetRemoteRuleResponse) Reset() {
 	*x = SetRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12658,7 +12746,7 @@ func (x *SetRemoteRuleResponse) String() string {
 func (*SetRemoteRuleResponse) ProtoMessage() {}
 
 func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12671,7 +12759,7 @@ func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
@@ -12699,7 +12787,7 @@ type UpdateRemoteRuleRequest struct {
 
 func (x *UpdateRemoteRuleRequest) Reset() {
 	*x = UpdateRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12711,7 +12799,7 @@ func (x *UpdateRemoteRuleRequest) String() string {
 func (*UpdateRemoteRuleRequest) ProtoMessage() {}
 
 func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12724,7 +12812,7 @@ func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *UpdateRemoteRuleRequest) GetName() string {
@@ -12757,7 +12845,7 @@ type RemoveRemoteRuleRequest struct {
 
 func (x *RemoveRemoteRuleRequest) Reset() {
 	*x = RemoveRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12769,7 +12857,7 @@ func (x *RemoveRemoteRuleRequest) String() string {
 func (*RemoveRemoteRuleRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12782,7 +12870,7 @@ func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *RemoveRemoteRuleRequest) GetName() string {
@@ -12800,7 +12888,7 @@ type RemoveRemoteRuleResponse struct {
 
 func (x *RemoveRemoteRuleResponse) Reset() {
 	*x = RemoveRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12812,7 +12900,7 @@ func (x *RemoveRemoteRuleResponse) String() string {
 func (*RemoveRemoteRuleResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12825,7 +12913,7 @@ func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 type ListRemoteRulesRequest struct {
@@ -12836,7 +12924,7 @@ type ListRemoteRulesRequest struct {
 
 func (x *ListRemoteRulesRequest) Reset() {
 	*x = ListRemoteRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12848,7 +12936,7 @@ func (x *ListRemoteRulesRequest) String() string {
 func (*ListRemoteRulesRequest) ProtoMessage() {}
 
 func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12861,7 +12949,7 @@ func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 type ListRemoteRulesResponse struct {
@@ -12874,7 +12962,7 @@ type ListRemoteRulesResponse struct {
 
 func (x *ListRemoteRulesResponse) Reset() {
 	*x = ListRemoteRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12886,7 +12974,7 @@ func (x *ListRemoteRulesResponse) String() string {
 func (*ListRemoteRulesResponse) ProtoMessage() {}
 
 func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12899,7 +12987,7 @@ func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
@@ -12926,7 +13014,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12938,7 +13026,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12951,7 +13039,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -12979,7 +13067,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12991,7 +13079,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13004,7 +13092,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -13042,7 +13130,7 @@ type RemoteScrub struct {
 
 func (x *RemoteScrub) Reset() {
 	*x = RemoteScrub{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13054,7 +13142,7 @@ func (x *RemoteScrub) String() string {
 func (*RemoteScrub) ProtoMessage() {}
 
 func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13067,7 +13155,7 @@ func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteScrub.ProtoReflect.Descriptor instead.
 func (*RemoteScrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *RemoteScrub) GetOff() bool {
@@ -13118,7 +13206,7 @@ type SetRemoteScrubRequest struct {
 
 func (x *SetRemoteScrubRequest) Reset() {
 	*x = SetRemoteScrubRequest{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13130,7 +13218,7 @@ func (x *SetRemoteScrubRequest) String() string {
 func (*SetRemoteScrubRequest) ProtoMessage() {}
 
 func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13143,7 +13231,7 @@ func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScrubRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScrubRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *SetRemoteScrubRequest) GetName() string {
@@ -13196,7 +13284,7 @@ type RestoreLoss struct {
 
 func (x *RestoreLoss) Reset() {
 	*x = RestoreLoss{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13208,7 +13296,7 @@ func (x *RestoreLoss) String() string {
 func (*RestoreLoss) ProtoMessage() {}
 
 func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13221,7 +13309,7 @@ func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreLoss.ProtoReflect.Descriptor instead.
 func (*RestoreLoss) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *RestoreLoss) GetBytes() int64 {
@@ -13276,7 +13364,7 @@ type LostRange struct {
 
 func (x *LostRange) Reset() {
 	*x = LostRange{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13288,7 +13376,7 @@ func (x *LostRange) String() string {
 func (*LostRange) ProtoMessage() {}
 
 func (x *LostRange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13301,7 +13389,7 @@ func (x *LostRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostRange.ProtoReflect.Descriptor instead.
 func (*LostRange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *LostRange) GetOffset() int64 {
@@ -13330,7 +13418,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13342,7 +13430,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13355,7 +13443,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -13405,7 +13493,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13417,7 +13505,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13430,7 +13518,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -13523,7 +13611,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13535,7 +13623,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13548,7 +13636,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -13602,7 +13690,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13614,7 +13702,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13627,7 +13715,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *MountRequest) GetName() string {
@@ -13685,7 +13773,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13697,7 +13785,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13710,7 +13798,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *MountInfo) GetName() string {
@@ -13758,7 +13846,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13770,7 +13858,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13783,7 +13871,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -13808,7 +13896,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13820,7 +13908,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13833,7 +13921,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 type ListMountsRequest struct {
@@ -13844,7 +13932,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13856,7 +13944,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13869,7 +13957,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 type ListMountsResponse struct {
@@ -13881,7 +13969,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13893,7 +13981,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13906,7 +13994,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -13925,7 +14013,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13937,7 +14025,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13950,7 +14038,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -13972,7 +14060,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13984,7 +14072,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13997,7 +14085,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -14048,7 +14136,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14060,7 +14148,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14073,7 +14161,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -14170,7 +14258,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14182,7 +14270,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14195,7 +14283,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -14221,7 +14309,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14233,7 +14321,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14246,7 +14334,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -14265,7 +14353,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14277,7 +14365,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14290,7 +14378,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -14308,7 +14396,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14320,7 +14408,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14333,7 +14421,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -14353,7 +14441,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14365,7 +14453,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14378,7 +14466,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -14446,7 +14534,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14458,7 +14546,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14471,7 +14559,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -14497,7 +14585,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14509,7 +14597,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14522,7 +14610,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -14587,7 +14675,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14599,7 +14687,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14612,7 +14700,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -14701,7 +14789,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14713,7 +14801,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14726,7 +14814,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -14747,7 +14835,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14759,7 +14847,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14772,7 +14860,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -14812,7 +14900,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14824,7 +14912,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14837,7 +14925,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *Client) GetProtocol() string {
@@ -14921,7 +15009,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14933,7 +15021,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14946,7 +15034,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *Mirror) GetName() string {
@@ -15083,7 +15171,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15095,7 +15183,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15108,7 +15196,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -15169,7 +15257,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15181,7 +15269,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15194,7 +15282,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -15213,7 +15301,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15225,7 +15313,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15238,7 +15326,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -15258,7 +15346,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15270,7 +15358,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15283,7 +15371,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -15311,7 +15399,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15323,7 +15411,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15336,7 +15424,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -15370,7 +15458,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15382,7 +15470,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15395,7 +15483,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -15421,7 +15509,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15433,7 +15521,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15446,7 +15534,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -15465,7 +15553,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15477,7 +15565,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15490,7 +15578,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -15510,7 +15598,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15522,7 +15610,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15535,7 +15623,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -15562,7 +15650,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15574,7 +15662,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15587,7 +15675,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -15613,7 +15701,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15625,7 +15713,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15638,7 +15726,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -15660,7 +15748,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15672,7 +15760,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15685,7 +15773,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -15726,7 +15814,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15738,7 +15826,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15751,7 +15839,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -15783,7 +15871,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15795,7 +15883,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15808,7 +15896,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -15874,7 +15962,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15886,7 +15974,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15899,7 +15987,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -15951,7 +16039,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15963,7 +16051,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15976,7 +16064,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -16034,7 +16122,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16046,7 +16134,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16059,7 +16147,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -16109,7 +16197,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16121,7 +16209,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16134,7 +16222,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -16173,7 +16261,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16185,7 +16273,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16198,7 +16286,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 type GetMirrorPagesRequest struct {
@@ -16215,7 +16303,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16227,7 +16315,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16240,7 +16328,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -16298,7 +16386,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16310,7 +16398,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16323,7 +16411,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{249}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -16368,7 +16456,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16380,7 +16468,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16393,7 +16481,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{250}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -16447,7 +16535,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16459,7 +16547,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16472,7 +16560,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{251}
+	return file_atoll_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -16493,7 +16581,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16505,7 +16593,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16518,7 +16606,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{252}
+	return file_atoll_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -16556,7 +16644,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16568,7 +16656,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16581,7 +16669,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{253}
+	return file_atoll_proto_rawDescGZIP(), []int{255}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -16639,7 +16727,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16651,7 +16739,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16664,7 +16752,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{254}
+	return file_atoll_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -16701,7 +16789,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16713,7 +16801,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16726,7 +16814,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{255}
+	return file_atoll_proto_rawDescGZIP(), []int{257}
 }
 
 func (x *Key) GetKey() []byte {
@@ -16777,7 +16865,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16789,7 +16877,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16802,7 +16890,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{256}
+	return file_atoll_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -16852,7 +16940,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16864,7 +16952,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16877,7 +16965,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{257}
+	return file_atoll_proto_rawDescGZIP(), []int{259}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -16924,7 +17012,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16936,7 +17024,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16949,7 +17037,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{258}
+	return file_atoll_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -17012,7 +17100,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17024,7 +17112,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17037,7 +17125,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{259}
+	return file_atoll_proto_rawDescGZIP(), []int{261}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -17070,7 +17158,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17082,7 +17170,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17095,7 +17183,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{260}
+	return file_atoll_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -17113,7 +17201,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17125,7 +17213,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17138,7 +17226,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{261}
+	return file_atoll_proto_rawDescGZIP(), []int{263}
 }
 
 type AddNodeResponse struct {
@@ -17151,7 +17239,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17163,7 +17251,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17176,7 +17264,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{262}
+	return file_atoll_proto_rawDescGZIP(), []int{264}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -17405,7 +17493,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\aSetting\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x16\n" +
-	"\x06origin\x18\x03 \x01(\tR\x06origin\"\x96\x01\n" +
+	"\x06origin\x18\x03 \x01(\tR\x06origin\"<\n" +
+	"\x10SetConfigRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\x13\n" +
+	"\x11SetConfigResponse\"\x96\x01\n" +
 	"\x14ParseQuantityRequest\x12\x12\n" +
 	"\x04size\x18\x01 \x01(\tR\x04size\x12\x12\n" +
 	"\x04rate\x18\x02 \x01(\tR\x04rate\x12\x1a\n" +
@@ -18613,13 +18705,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eAddNodeRequest\"9\n" +
 	"\x0fAddNodeResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\tR\x04path2\xbc\x05\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path2\x82\x06\n" +
 	"\x0eClusterService\x12D\n" +
 	"\tGetStatus\x12\x1a.atoll.v1.GetStatusRequest\x1a\x1b.atoll.v1.GetStatusResponse\x12D\n" +
 	"\tListNodes\x12\x1a.atoll.v1.ListNodesRequest\x1a\x1b.atoll.v1.ListNodesResponse\x123\n" +
 	"\aSetNode\x12\x18.atoll.v1.SetNodeRequest\x1a\x0e.atoll.v1.Node\x123\n" +
 	"\aAddDisk\x12\x18.atoll.v1.AddDiskRequest\x1a\x0e.atoll.v1.Node\x12D\n" +
-	"\tGetConfig\x12\x1a.atoll.v1.GetConfigRequest\x1a\x1b.atoll.v1.GetConfigResponse\x12A\n" +
+	"\tGetConfig\x12\x1a.atoll.v1.GetConfigRequest\x1a\x1b.atoll.v1.GetConfigResponse\x12D\n" +
+	"\tSetConfig\x12\x1a.atoll.v1.SetConfigRequest\x1a\x1b.atoll.v1.SetConfigResponse\x12A\n" +
 	"\bDiagnose\x12\x19.atoll.v1.DiagnoseRequest\x1a\x1a.atoll.v1.DiagnoseResponse\x12J\n" +
 	"\vCreateToken\x12\x1c.atoll.v1.CreateTokenRequest\x1a\x1d.atoll.v1.CreateTokenResponse\x125\n" +
 	"\x04Join\x12\x15.atoll.v1.JoinRequest\x1a\x16.atoll.v1.JoinResponse\x12P\n" +
@@ -18788,7 +18881,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 272)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 274)
 var file_atoll_proto_goTypes = []any{
 	(*DrainHostRequest)(nil),          // 0: atoll.v1.DrainHostRequest
 	(*DrainHostResponse)(nil),         // 1: atoll.v1.DrainHostResponse
@@ -18826,673 +18919,677 @@ var file_atoll_proto_goTypes = []any{
 	(*GetConfigRequest)(nil),          // 33: atoll.v1.GetConfigRequest
 	(*GetConfigResponse)(nil),         // 34: atoll.v1.GetConfigResponse
 	(*Setting)(nil),                   // 35: atoll.v1.Setting
-	(*ParseQuantityRequest)(nil),      // 36: atoll.v1.ParseQuantityRequest
-	(*ParseQuantityResponse)(nil),     // 37: atoll.v1.ParseQuantityResponse
-	(*DiagnoseRequest)(nil),           // 38: atoll.v1.DiagnoseRequest
-	(*DiagnoseResponse)(nil),          // 39: atoll.v1.DiagnoseResponse
-	(*Finding)(nil),                   // 40: atoll.v1.Finding
-	(*CreateTokenRequest)(nil),        // 41: atoll.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),       // 42: atoll.v1.CreateTokenResponse
-	(*JoinRequest)(nil),               // 43: atoll.v1.JoinRequest
-	(*JoinResponse)(nil),              // 44: atoll.v1.JoinResponse
-	(*ListControllersRequest)(nil),    // 45: atoll.v1.ListControllersRequest
-	(*ListControllersResponse)(nil),   // 46: atoll.v1.ListControllersResponse
-	(*Controller)(nil),                // 47: atoll.v1.Controller
-	(*AddControllerRequest)(nil),      // 48: atoll.v1.AddControllerRequest
-	(*RemoveControllerRequest)(nil),   // 49: atoll.v1.RemoveControllerRequest
-	(*TakeOfficeRequest)(nil),         // 50: atoll.v1.TakeOfficeRequest
-	(*TakeOfficeResponse)(nil),        // 51: atoll.v1.TakeOfficeResponse
-	(*LeaveOfficeRequest)(nil),        // 52: atoll.v1.LeaveOfficeRequest
-	(*LeaveOfficeResponse)(nil),       // 53: atoll.v1.LeaveOfficeResponse
-	(*RenewCertificateRequest)(nil),   // 54: atoll.v1.RenewCertificateRequest
-	(*RenewCertificateResponse)(nil),  // 55: atoll.v1.RenewCertificateResponse
-	(*ListCertificatesRequest)(nil),   // 56: atoll.v1.ListCertificatesRequest
-	(*ListCertificatesResponse)(nil),  // 57: atoll.v1.ListCertificatesResponse
-	(*Authority)(nil),                 // 58: atoll.v1.Authority
-	(*ReplaceAuthorityRequest)(nil),   // 59: atoll.v1.ReplaceAuthorityRequest
-	(*ShareAuthorityRequest)(nil),     // 60: atoll.v1.ShareAuthorityRequest
-	(*ShareAuthorityResponse)(nil),    // 61: atoll.v1.ShareAuthorityResponse
-	(*Certificate)(nil),               // 62: atoll.v1.Certificate
-	(*RevokeCertificateRequest)(nil),  // 63: atoll.v1.RevokeCertificateRequest
-	(*ListTokensRequest)(nil),         // 64: atoll.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 65: atoll.v1.ListTokensResponse
-	(*Token)(nil),                     // 66: atoll.v1.Token
-	(*RevokeTokenRequest)(nil),        // 67: atoll.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 68: atoll.v1.RevokeTokenResponse
-	(*BackupClusterRequest)(nil),      // 69: atoll.v1.BackupClusterRequest
-	(*BackupClusterResponse)(nil),     // 70: atoll.v1.BackupClusterResponse
-	(*Event)(nil),                     // 71: atoll.v1.Event
-	(*ListEventsRequest)(nil),         // 72: atoll.v1.ListEventsRequest
-	(*GetLoadRequest)(nil),            // 73: atoll.v1.GetLoadRequest
-	(*GetLoadResponse)(nil),           // 74: atoll.v1.GetLoadResponse
-	(*MediumLoad)(nil),                // 75: atoll.v1.MediumLoad
-	(*OperationLoad)(nil),             // 76: atoll.v1.OperationLoad
-	(*NodeLoad)(nil),                  // 77: atoll.v1.NodeLoad
-	(*Volume)(nil),                    // 78: atoll.v1.Volume
-	(*Attachment)(nil),                // 79: atoll.v1.Attachment
-	(*AttachVolumeRequest)(nil),       // 80: atoll.v1.AttachVolumeRequest
-	(*AttachVolumeResponse)(nil),      // 81: atoll.v1.AttachVolumeResponse
-	(*FenceVolumeRequest)(nil),        // 82: atoll.v1.FenceVolumeRequest
-	(*FenceVolumeResponse)(nil),       // 83: atoll.v1.FenceVolumeResponse
-	(*FreezeVolumeRequest)(nil),       // 84: atoll.v1.FreezeVolumeRequest
-	(*FreezeVolumeResponse)(nil),      // 85: atoll.v1.FreezeVolumeResponse
-	(*ThawVolumeRequest)(nil),         // 86: atoll.v1.ThawVolumeRequest
-	(*ThawVolumeResponse)(nil),        // 87: atoll.v1.ThawVolumeResponse
-	(*WatchFreezeRequest)(nil),        // 88: atoll.v1.WatchFreezeRequest
-	(*WatchFreezeResponse)(nil),       // 89: atoll.v1.WatchFreezeResponse
-	(*CreateVolumeRequest)(nil),       // 90: atoll.v1.CreateVolumeRequest
-	(*SetRedundancyRequest)(nil),      // 91: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),      // 92: atoll.v1.RecoverVolumeRequest
-	(*MoveVolumeRequest)(nil),         // 93: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),        // 94: atoll.v1.ListVolumesRequest
-	(*CountMediaRequest)(nil),         // 95: atoll.v1.CountMediaRequest
-	(*CountMediaResponse)(nil),        // 96: atoll.v1.CountMediaResponse
-	(*ListVolumesResponse)(nil),       // 97: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),          // 98: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),       // 99: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),       // 100: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),      // 101: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),        // 102: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),       // 103: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                   // 104: atoll.v1.Version
-	(*CreateVersionRequest)(nil),      // 105: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),     // 106: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),          // 107: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),         // 108: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),        // 109: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),       // 110: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),      // 111: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),      // 112: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),      // 113: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),     // 114: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),     // 115: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),     // 116: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),    // 117: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),       // 118: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),            // 119: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),       // 120: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),      // 121: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                     // 122: atoll.v1.Child
-	(*DiffRequest)(nil),               // 123: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),              // 124: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                 // 125: atoll.v1.KeyChange
-	(*Extent)(nil),                    // 126: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),        // 127: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),       // 128: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),        // 129: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),       // 130: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),       // 131: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),        // 132: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),       // 133: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),         // 134: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),        // 135: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                     // 136: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),      // 137: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),    // 138: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),   // 139: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),      // 140: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),     // 141: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),           // 142: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),             // 143: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),        // 144: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),      // 145: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                    // 146: atoll.v1.Limits
-	(*Limit)(nil),                     // 147: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),           // 148: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                     // 149: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),          // 150: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                // 151: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),        // 152: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),          // 153: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),         // 154: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),       // 155: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),         // 156: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),        // 157: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                      // 158: atoll.v1.User
-	(*CreateUserRequest)(nil),         // 159: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),          // 160: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),         // 161: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),         // 162: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),       // 163: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),        // 164: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),       // 165: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),         // 166: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),        // 167: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                      // 168: atoll.v1.Task
-	(*ListTasksRequest)(nil),          // 169: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),         // 170: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),            // 171: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),         // 172: atoll.v1.CancelTaskRequest
-	(*Remote)(nil),                    // 173: atoll.v1.Remote
-	(*CopyState)(nil),                 // 174: atoll.v1.CopyState
-	(*RemoteSummary)(nil),             // 175: atoll.v1.RemoteSummary
-	(*Copy)(nil),                      // 176: atoll.v1.Copy
-	(*RemoteWork)(nil),                // 177: atoll.v1.RemoteWork
-	(*RemoteTasks)(nil),               // 178: atoll.v1.RemoteTasks
-	(*RestoredCluster)(nil),           // 179: atoll.v1.RestoredCluster
-	(*AddRemoteRequest)(nil),          // 180: atoll.v1.AddRemoteRequest
-	(*CheckRemoteRequest)(nil),        // 181: atoll.v1.CheckRemoteRequest
-	(*CheckRemoteResponse)(nil),       // 182: atoll.v1.CheckRemoteResponse
-	(*ListRemotesRequest)(nil),        // 183: atoll.v1.ListRemotesRequest
-	(*ListRemotesResponse)(nil),       // 184: atoll.v1.ListRemotesResponse
-	(*SetRemoteRateRequest)(nil),      // 185: atoll.v1.SetRemoteRateRequest
-	(*RemoveRemoteRequest)(nil),       // 186: atoll.v1.RemoveRemoteRequest
-	(*RemoveRemoteResponse)(nil),      // 187: atoll.v1.RemoveRemoteResponse
-	(*CopyToRemoteRequest)(nil),       // 188: atoll.v1.CopyToRemoteRequest
-	(*SetRemoteScheduleRequest)(nil),  // 189: atoll.v1.SetRemoteScheduleRequest
-	(*RemoteRule)(nil),                // 190: atoll.v1.RemoteRule
-	(*UnprotectedMedia)(nil),          // 191: atoll.v1.UnprotectedMedia
-	(*SetRemoteRuleRequest)(nil),      // 192: atoll.v1.SetRemoteRuleRequest
-	(*SetRemoteRuleResponse)(nil),     // 193: atoll.v1.SetRemoteRuleResponse
-	(*UpdateRemoteRuleRequest)(nil),   // 194: atoll.v1.UpdateRemoteRuleRequest
-	(*RemoveRemoteRuleRequest)(nil),   // 195: atoll.v1.RemoveRemoteRuleRequest
-	(*RemoveRemoteRuleResponse)(nil),  // 196: atoll.v1.RemoveRemoteRuleResponse
-	(*ListRemoteRulesRequest)(nil),    // 197: atoll.v1.ListRemoteRulesRequest
-	(*ListRemoteRulesResponse)(nil),   // 198: atoll.v1.ListRemoteRulesResponse
-	(*ListCopiesRequest)(nil),         // 199: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),        // 200: atoll.v1.ListCopiesResponse
-	(*RemoteScrub)(nil),               // 201: atoll.v1.RemoteScrub
-	(*SetRemoteScrubRequest)(nil),     // 202: atoll.v1.SetRemoteScrubRequest
-	(*RestoreLoss)(nil),               // 203: atoll.v1.RestoreLoss
-	(*LostRange)(nil),                 // 204: atoll.v1.LostRange
-	(*VerifyRemoteRequest)(nil),       // 205: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),  // 206: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),        // 207: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),              // 208: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 209: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 210: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 211: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 212: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 213: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 214: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 215: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 216: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 217: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 218: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 219: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 220: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 221: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 222: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 223: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 224: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 225: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 226: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 227: atoll.v1.Client
-	(*Mirror)(nil),                    // 228: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),       // 229: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),        // 230: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),       // 231: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),       // 232: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),         // 233: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),      // 234: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),       // 235: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),       // 236: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),      // 237: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),       // 238: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),      // 239: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),        // 240: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),       // 241: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),              // 242: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),              // 243: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),     // 244: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),    // 245: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),       // 246: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),      // 247: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 248: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 249: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 250: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 251: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 252: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 253: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 254: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 255: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 256: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 257: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 258: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 259: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 260: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 261: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 262: atoll.v1.AddNodeResponse
-	nil,                               // 263: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 264: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 265: atoll.v1.Version.PropertiesEntry
-	nil,                               // 266: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 267: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 268: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 269: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 270: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 271: atoll.v1.MirrorMedium.PropertiesEntry
-	(*durationpb.Duration)(nil),       // 272: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),     // 273: google.protobuf.Timestamp
+	(*SetConfigRequest)(nil),          // 36: atoll.v1.SetConfigRequest
+	(*SetConfigResponse)(nil),         // 37: atoll.v1.SetConfigResponse
+	(*ParseQuantityRequest)(nil),      // 38: atoll.v1.ParseQuantityRequest
+	(*ParseQuantityResponse)(nil),     // 39: atoll.v1.ParseQuantityResponse
+	(*DiagnoseRequest)(nil),           // 40: atoll.v1.DiagnoseRequest
+	(*DiagnoseResponse)(nil),          // 41: atoll.v1.DiagnoseResponse
+	(*Finding)(nil),                   // 42: atoll.v1.Finding
+	(*CreateTokenRequest)(nil),        // 43: atoll.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),       // 44: atoll.v1.CreateTokenResponse
+	(*JoinRequest)(nil),               // 45: atoll.v1.JoinRequest
+	(*JoinResponse)(nil),              // 46: atoll.v1.JoinResponse
+	(*ListControllersRequest)(nil),    // 47: atoll.v1.ListControllersRequest
+	(*ListControllersResponse)(nil),   // 48: atoll.v1.ListControllersResponse
+	(*Controller)(nil),                // 49: atoll.v1.Controller
+	(*AddControllerRequest)(nil),      // 50: atoll.v1.AddControllerRequest
+	(*RemoveControllerRequest)(nil),   // 51: atoll.v1.RemoveControllerRequest
+	(*TakeOfficeRequest)(nil),         // 52: atoll.v1.TakeOfficeRequest
+	(*TakeOfficeResponse)(nil),        // 53: atoll.v1.TakeOfficeResponse
+	(*LeaveOfficeRequest)(nil),        // 54: atoll.v1.LeaveOfficeRequest
+	(*LeaveOfficeResponse)(nil),       // 55: atoll.v1.LeaveOfficeResponse
+	(*RenewCertificateRequest)(nil),   // 56: atoll.v1.RenewCertificateRequest
+	(*RenewCertificateResponse)(nil),  // 57: atoll.v1.RenewCertificateResponse
+	(*ListCertificatesRequest)(nil),   // 58: atoll.v1.ListCertificatesRequest
+	(*ListCertificatesResponse)(nil),  // 59: atoll.v1.ListCertificatesResponse
+	(*Authority)(nil),                 // 60: atoll.v1.Authority
+	(*ReplaceAuthorityRequest)(nil),   // 61: atoll.v1.ReplaceAuthorityRequest
+	(*ShareAuthorityRequest)(nil),     // 62: atoll.v1.ShareAuthorityRequest
+	(*ShareAuthorityResponse)(nil),    // 63: atoll.v1.ShareAuthorityResponse
+	(*Certificate)(nil),               // 64: atoll.v1.Certificate
+	(*RevokeCertificateRequest)(nil),  // 65: atoll.v1.RevokeCertificateRequest
+	(*ListTokensRequest)(nil),         // 66: atoll.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 67: atoll.v1.ListTokensResponse
+	(*Token)(nil),                     // 68: atoll.v1.Token
+	(*RevokeTokenRequest)(nil),        // 69: atoll.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 70: atoll.v1.RevokeTokenResponse
+	(*BackupClusterRequest)(nil),      // 71: atoll.v1.BackupClusterRequest
+	(*BackupClusterResponse)(nil),     // 72: atoll.v1.BackupClusterResponse
+	(*Event)(nil),                     // 73: atoll.v1.Event
+	(*ListEventsRequest)(nil),         // 74: atoll.v1.ListEventsRequest
+	(*GetLoadRequest)(nil),            // 75: atoll.v1.GetLoadRequest
+	(*GetLoadResponse)(nil),           // 76: atoll.v1.GetLoadResponse
+	(*MediumLoad)(nil),                // 77: atoll.v1.MediumLoad
+	(*OperationLoad)(nil),             // 78: atoll.v1.OperationLoad
+	(*NodeLoad)(nil),                  // 79: atoll.v1.NodeLoad
+	(*Volume)(nil),                    // 80: atoll.v1.Volume
+	(*Attachment)(nil),                // 81: atoll.v1.Attachment
+	(*AttachVolumeRequest)(nil),       // 82: atoll.v1.AttachVolumeRequest
+	(*AttachVolumeResponse)(nil),      // 83: atoll.v1.AttachVolumeResponse
+	(*FenceVolumeRequest)(nil),        // 84: atoll.v1.FenceVolumeRequest
+	(*FenceVolumeResponse)(nil),       // 85: atoll.v1.FenceVolumeResponse
+	(*FreezeVolumeRequest)(nil),       // 86: atoll.v1.FreezeVolumeRequest
+	(*FreezeVolumeResponse)(nil),      // 87: atoll.v1.FreezeVolumeResponse
+	(*ThawVolumeRequest)(nil),         // 88: atoll.v1.ThawVolumeRequest
+	(*ThawVolumeResponse)(nil),        // 89: atoll.v1.ThawVolumeResponse
+	(*WatchFreezeRequest)(nil),        // 90: atoll.v1.WatchFreezeRequest
+	(*WatchFreezeResponse)(nil),       // 91: atoll.v1.WatchFreezeResponse
+	(*CreateVolumeRequest)(nil),       // 92: atoll.v1.CreateVolumeRequest
+	(*SetRedundancyRequest)(nil),      // 93: atoll.v1.SetRedundancyRequest
+	(*RecoverVolumeRequest)(nil),      // 94: atoll.v1.RecoverVolumeRequest
+	(*MoveVolumeRequest)(nil),         // 95: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),        // 96: atoll.v1.ListVolumesRequest
+	(*CountMediaRequest)(nil),         // 97: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),        // 98: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),       // 99: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),          // 100: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),       // 101: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),       // 102: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),      // 103: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),        // 104: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),       // 105: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                   // 106: atoll.v1.Version
+	(*CreateVersionRequest)(nil),      // 107: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),     // 108: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),          // 109: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),         // 110: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),        // 111: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),       // 112: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),      // 113: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),      // 114: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),      // 115: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),     // 116: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),     // 117: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),     // 118: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),    // 119: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),       // 120: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),            // 121: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),       // 122: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),      // 123: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                     // 124: atoll.v1.Child
+	(*DiffRequest)(nil),               // 125: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),              // 126: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                 // 127: atoll.v1.KeyChange
+	(*Extent)(nil),                    // 128: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),        // 129: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),       // 130: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),        // 131: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),       // 132: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),       // 133: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),        // 134: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),       // 135: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),         // 136: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),        // 137: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                     // 138: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),      // 139: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),    // 140: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),   // 141: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),      // 142: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),     // 143: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),           // 144: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),             // 145: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),        // 146: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),      // 147: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                    // 148: atoll.v1.Limits
+	(*Limit)(nil),                     // 149: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),           // 150: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                     // 151: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),          // 152: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                // 153: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),        // 154: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),          // 155: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),         // 156: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),       // 157: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),         // 158: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),        // 159: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                      // 160: atoll.v1.User
+	(*CreateUserRequest)(nil),         // 161: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),          // 162: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),         // 163: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),         // 164: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),       // 165: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),        // 166: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),       // 167: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),         // 168: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),        // 169: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                      // 170: atoll.v1.Task
+	(*ListTasksRequest)(nil),          // 171: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),         // 172: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),            // 173: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),         // 174: atoll.v1.CancelTaskRequest
+	(*Remote)(nil),                    // 175: atoll.v1.Remote
+	(*CopyState)(nil),                 // 176: atoll.v1.CopyState
+	(*RemoteSummary)(nil),             // 177: atoll.v1.RemoteSummary
+	(*Copy)(nil),                      // 178: atoll.v1.Copy
+	(*RemoteWork)(nil),                // 179: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),               // 180: atoll.v1.RemoteTasks
+	(*RestoredCluster)(nil),           // 181: atoll.v1.RestoredCluster
+	(*AddRemoteRequest)(nil),          // 182: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),        // 183: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),       // 184: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),        // 185: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),       // 186: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),      // 187: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),       // 188: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),      // 189: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),       // 190: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),  // 191: atoll.v1.SetRemoteScheduleRequest
+	(*RemoteRule)(nil),                // 192: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),          // 193: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),      // 194: atoll.v1.SetRemoteRuleRequest
+	(*SetRemoteRuleResponse)(nil),     // 195: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),   // 196: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),   // 197: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),  // 198: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),    // 199: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),   // 200: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),         // 201: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),        // 202: atoll.v1.ListCopiesResponse
+	(*RemoteScrub)(nil),               // 203: atoll.v1.RemoteScrub
+	(*SetRemoteScrubRequest)(nil),     // 204: atoll.v1.SetRemoteScrubRequest
+	(*RestoreLoss)(nil),               // 205: atoll.v1.RestoreLoss
+	(*LostRange)(nil),                 // 206: atoll.v1.LostRange
+	(*VerifyRemoteRequest)(nil),       // 207: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 208: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 209: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 210: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 211: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 212: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 213: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 214: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 215: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 216: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 217: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 218: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 219: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 220: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 221: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 222: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 223: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 224: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 225: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 226: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 227: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 228: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 229: atoll.v1.Client
+	(*Mirror)(nil),                    // 230: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 231: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 232: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 233: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 234: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 235: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 236: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 237: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 238: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 239: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 240: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 241: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 242: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 243: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 244: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 245: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 246: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 247: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),       // 248: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),      // 249: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 250: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 251: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 252: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 253: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 254: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 255: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 256: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 257: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 258: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 259: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 260: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 261: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 262: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 263: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 264: atoll.v1.AddNodeResponse
+	nil,                               // 265: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 266: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 267: atoll.v1.Version.PropertiesEntry
+	nil,                               // 268: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 269: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 270: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 271: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 272: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 273: atoll.v1.MirrorMedium.PropertiesEntry
+	(*durationpb.Duration)(nil),       // 274: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),     // 275: google.protobuf.Timestamp
 }
 var file_atoll_proto_depIdxs = []int32{
-	272, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
-	273, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
+	274, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
+	275, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
 	8,   // 2: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	11,  // 3: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	26,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	273, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	275, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	23,  // 6: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	24,  // 7: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	25,  // 8: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	22,  // 9: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	8,   // 10: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
-	175, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	191, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	272, // 13: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	273, // 14: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	273, // 15: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	177, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	193, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	274, // 13: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	275, // 14: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	275, // 15: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	29,  // 16: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	272, // 17: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	273, // 18: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	274, // 17: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	275, // 18: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	30,  // 19: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	35,  // 20: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	272, // 21: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
-	40,  // 22: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	272, // 23: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	273, // 24: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	47,  // 25: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	62,  // 26: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	58,  // 27: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	273, // 28: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	273, // 29: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	272, // 30: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	273, // 31: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	273, // 32: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	66,  // 33: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	273, // 34: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	273, // 35: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	273, // 36: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	273, // 37: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	273, // 38: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	75,  // 39: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	77,  // 40: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	76,  // 41: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	272, // 42: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	272, // 43: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	273, // 44: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	263, // 45: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	146, // 46: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	273, // 47: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	79,  // 48: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	174, // 49: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	273, // 50: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	79,  // 51: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	79,  // 52: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	264, // 53: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	146, // 54: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	78,  // 55: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	78,  // 56: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	273, // 57: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	273, // 58: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	265, // 59: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	266, // 60: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	104, // 61: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	105, // 62: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	104, // 63: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	104, // 64: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	104, // 65: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	104, // 66: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	267, // 67: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	122, // 68: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	126, // 69: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	125, // 70: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	268, // 71: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	273, // 72: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	269, // 73: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	136, // 74: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	270, // 75: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	147, // 76: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	147, // 77: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	147, // 78: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	147, // 79: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	147, // 80: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	147, // 81: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	146, // 82: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	273, // 83: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	273, // 84: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	273, // 85: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	273, // 86: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	151, // 87: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	273, // 88: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	273, // 89: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	158, // 90: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	272, // 91: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	273, // 92: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	273, // 93: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	273, // 94: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	177, // 95: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	168, // 96: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	201, // 97: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	273, // 98: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	273, // 99: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	273, // 100: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	272, // 101: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	174, // 102: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	273, // 103: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	273, // 104: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	203, // 105: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	274, // 21: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	42,  // 22: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	274, // 23: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	275, // 24: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	49,  // 25: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	64,  // 26: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	60,  // 27: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	275, // 28: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	275, // 29: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	274, // 30: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	275, // 31: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	275, // 32: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	68,  // 33: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	275, // 34: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	275, // 35: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	275, // 36: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	275, // 37: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	275, // 38: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	77,  // 39: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	79,  // 40: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	78,  // 41: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	274, // 42: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	274, // 43: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	275, // 44: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	265, // 45: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	148, // 46: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	275, // 47: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	81,  // 48: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	176, // 49: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	275, // 50: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	81,  // 51: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	81,  // 52: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	266, // 53: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	148, // 54: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	80,  // 55: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	80,  // 56: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	275, // 57: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	275, // 58: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	267, // 59: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	268, // 60: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	106, // 61: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	107, // 62: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	106, // 63: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	106, // 64: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	106, // 65: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	106, // 66: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	269, // 67: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	124, // 68: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	128, // 69: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	127, // 70: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	270, // 71: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	275, // 72: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	271, // 73: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	138, // 74: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	272, // 75: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	149, // 76: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	149, // 77: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	149, // 78: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	149, // 79: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	149, // 80: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	149, // 81: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	148, // 82: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	275, // 83: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	275, // 84: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	275, // 85: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	275, // 86: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	153, // 87: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	275, // 88: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	275, // 89: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	160, // 90: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	274, // 91: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	275, // 92: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	275, // 93: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	275, // 94: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	179, // 95: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	170, // 96: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	203, // 97: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	275, // 98: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	275, // 99: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	275, // 100: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	274, // 101: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	176, // 102: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	275, // 103: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	275, // 104: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	205, // 105: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
 	17,  // 106: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	168, // 107: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	179, // 108: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	273, // 109: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	173, // 110: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	173, // 111: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	173, // 112: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	175, // 113: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	174, // 114: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	272, // 115: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	273, // 116: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	190, // 117: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	190, // 118: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	191, // 119: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	176, // 120: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	176, // 121: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	272, // 122: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	273, // 123: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	272, // 124: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	204, // 125: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	273, // 126: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	272, // 127: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	209, // 128: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	272, // 129: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	273, // 130: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	273, // 131: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	272, // 132: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	216, // 133: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	273, // 134: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	217, // 135: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	217, // 136: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	217, // 137: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	217, // 138: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	217, // 139: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	273, // 140: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	170, // 107: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	181, // 108: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	275, // 109: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	175, // 110: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	175, // 111: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	175, // 112: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	177, // 113: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	176, // 114: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	274, // 115: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	275, // 116: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	192, // 117: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	192, // 118: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	193, // 119: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	178, // 120: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	178, // 121: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	274, // 122: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	275, // 123: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	274, // 124: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	206, // 125: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	275, // 126: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	274, // 127: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	211, // 128: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	274, // 129: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	275, // 130: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	275, // 131: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	274, // 132: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	218, // 133: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	275, // 134: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	219, // 135: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	219, // 136: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	219, // 137: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	219, // 138: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	219, // 139: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	275, // 140: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
 	22,  // 141: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	224, // 142: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	227, // 143: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	273, // 144: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	272, // 145: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	273, // 146: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	226, // 142: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	229, // 143: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	275, // 144: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	274, // 145: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	275, // 146: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
 	22,  // 147: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	272, // 148: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	228, // 149: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	272, // 150: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	228, // 151: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	272, // 152: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	242, // 153: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	243, // 154: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	271, // 155: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	272, // 156: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	273, // 157: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	243, // 158: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	126, // 159: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	252, // 160: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	273, // 161: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	255, // 162: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	273, // 163: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	255, // 164: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	258, // 165: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	273, // 166: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	258, // 167: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	272, // 168: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	274, // 148: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	230, // 149: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	274, // 150: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	230, // 151: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	274, // 152: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	244, // 153: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	245, // 154: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	273, // 155: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	274, // 156: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	275, // 157: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	245, // 158: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	128, // 159: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	254, // 160: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	275, // 161: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	257, // 162: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	275, // 163: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	257, // 164: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	260, // 165: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	275, // 166: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	260, // 167: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	274, // 168: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
 	18,  // 169: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
 	27,  // 170: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
 	31,  // 171: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
 	32,  // 172: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
 	33,  // 173: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	38,  // 174: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	41,  // 175: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	43,  // 176: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	36,  // 177: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	20,  // 178: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	0,   // 179: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	2,   // 180: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
-	4,   // 181: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
-	6,   // 182: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
-	45,  // 183: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	48,  // 184: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	49,  // 185: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	50,  // 186: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	52,  // 187: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	54,  // 188: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	56,  // 189: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	63,  // 190: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	59,  // 191: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	60,  // 192: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	64,  // 193: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	67,  // 194: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	69,  // 195: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	72,  // 196: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	73,  // 197: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	90,  // 198: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	94,  // 199: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	98,  // 200: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	95,  // 201: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	99,  // 202: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	100, // 203: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	102, // 204: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	91,  // 205: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	92,  // 206: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	93,  // 207: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	80,  // 208: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	82,  // 209: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	84,  // 210: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	86,  // 211: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	88,  // 212: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	105, // 213: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	107, // 214: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	109, // 215: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	110, // 216: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	112, // 217: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	113, // 218: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	115, // 219: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	116, // 220: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	118, // 221: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	119, // 222: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	120, // 223: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	123, // 224: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	127, // 225: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	129, // 226: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	131, // 227: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	132, // 228: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	134, // 229: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	137, // 230: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	138, // 231: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	140, // 232: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	142, // 233: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	143, // 234: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	144, // 235: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	145, // 236: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	150, // 237: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	148, // 238: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	152, // 239: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	153, // 240: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	155, // 241: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	156, // 242: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	159, // 243: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	160, // 244: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	162, // 245: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	166, // 246: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	163, // 247: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	164, // 248: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	169, // 249: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	171, // 250: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	172, // 251: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	180, // 252: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	181, // 253: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	183, // 254: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	185, // 255: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	186, // 256: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	188, // 257: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	189, // 258: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	192, // 259: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	194, // 260: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	195, // 261: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	197, // 262: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	199, // 263: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	205, // 264: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	202, // 265: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	206, // 266: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	207, // 267: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	208, // 268: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	210, // 269: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	212, // 270: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	229, // 271: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	230, // 272: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	232, // 273: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	233, // 274: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	234, // 275: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	235, // 276: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	236, // 277: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	238, // 278: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	240, // 279: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	244, // 280: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	246, // 281: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	248, // 282: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	250, // 283: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	214, // 284: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	218, // 285: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	220, // 286: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	222, // 287: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	225, // 288: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	253, // 289: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	256, // 290: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	9,   // 291: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 292: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 293: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 294: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	259, // 295: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	261, // 296: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	19,  // 297: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	28,  // 298: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	29,  // 299: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	29,  // 300: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	34,  // 301: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	39,  // 302: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	42,  // 303: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	44,  // 304: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	37,  // 305: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 306: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	1,   // 307: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 308: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 309: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 310: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	46,  // 311: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	46,  // 312: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	46,  // 313: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	51,  // 314: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	53,  // 315: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	55,  // 316: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	57,  // 317: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	62,  // 318: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	57,  // 319: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	61,  // 320: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	65,  // 321: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	68,  // 322: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	70,  // 323: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	71,  // 324: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	74,  // 325: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	78,  // 326: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	97,  // 327: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	78,  // 328: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	96,  // 329: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	78,  // 330: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	101, // 331: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	103, // 332: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	78,  // 333: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	78,  // 334: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	78,  // 335: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	81,  // 336: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	83,  // 337: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	85,  // 338: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	87,  // 339: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	89,  // 340: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	106, // 341: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	108, // 342: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	106, // 343: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	111, // 344: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	104, // 345: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	114, // 346: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	104, // 347: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	117, // 348: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	78,  // 349: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	168, // 350: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	121, // 351: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	124, // 352: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	128, // 353: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	130, // 354: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	104, // 355: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	133, // 356: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	135, // 357: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	136, // 358: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	139, // 359: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	141, // 360: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	136, // 361: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	136, // 362: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	136, // 363: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	136, // 364: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	146, // 365: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	149, // 366: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	151, // 367: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	154, // 368: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	136, // 369: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	157, // 370: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	158, // 371: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	161, // 372: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	158, // 373: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	167, // 374: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	158, // 375: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	165, // 376: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	170, // 377: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	168, // 378: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	168, // 379: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	173, // 380: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	182, // 381: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	184, // 382: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	173, // 383: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	187, // 384: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	178, // 385: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	174, // 386: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	193, // 387: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	190, // 388: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	196, // 389: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	198, // 390: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	200, // 391: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	178, // 392: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	201, // 393: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	178, // 394: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	178, // 395: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	209, // 396: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	211, // 397: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	213, // 398: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	228, // 399: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	231, // 400: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	228, // 401: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	228, // 402: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	228, // 403: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	228, // 404: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	237, // 405: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	239, // 406: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	241, // 407: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	245, // 408: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	247, // 409: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	249, // 410: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	251, // 411: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	215, // 412: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	219, // 413: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	221, // 414: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	223, // 415: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	226, // 416: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	254, // 417: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	257, // 418: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	10,  // 419: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 420: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 421: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	168, // 422: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	260, // 423: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	262, // 424: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	297, // [297:425] is the sub-list for method output_type
-	169, // [169:297] is the sub-list for method input_type
+	36,  // 174: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
+	40,  // 175: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	43,  // 176: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	45,  // 177: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	38,  // 178: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 179: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	0,   // 180: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 181: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 182: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 183: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	47,  // 184: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	50,  // 185: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	51,  // 186: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	52,  // 187: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	54,  // 188: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	56,  // 189: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	58,  // 190: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	65,  // 191: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	61,  // 192: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	62,  // 193: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	66,  // 194: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	69,  // 195: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	71,  // 196: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	74,  // 197: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	75,  // 198: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	92,  // 199: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	96,  // 200: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	100, // 201: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	97,  // 202: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	101, // 203: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	102, // 204: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	104, // 205: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	93,  // 206: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	94,  // 207: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	95,  // 208: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	82,  // 209: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	84,  // 210: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	86,  // 211: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	88,  // 212: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	90,  // 213: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	107, // 214: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	109, // 215: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	111, // 216: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	112, // 217: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	114, // 218: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	115, // 219: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	117, // 220: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	118, // 221: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	120, // 222: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	121, // 223: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	122, // 224: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	125, // 225: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	129, // 226: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	131, // 227: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	133, // 228: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	134, // 229: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	136, // 230: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	139, // 231: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	140, // 232: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	142, // 233: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	144, // 234: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	145, // 235: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	146, // 236: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	147, // 237: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	152, // 238: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	150, // 239: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	154, // 240: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	155, // 241: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	157, // 242: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	158, // 243: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	161, // 244: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	162, // 245: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	164, // 246: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	168, // 247: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	165, // 248: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	166, // 249: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	171, // 250: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	173, // 251: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	174, // 252: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	182, // 253: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	183, // 254: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	185, // 255: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	187, // 256: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	188, // 257: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	190, // 258: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	191, // 259: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	194, // 260: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	196, // 261: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	197, // 262: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	199, // 263: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	201, // 264: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	207, // 265: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	204, // 266: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	208, // 267: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	209, // 268: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	210, // 269: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	212, // 270: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	214, // 271: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	231, // 272: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	232, // 273: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	234, // 274: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	235, // 275: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	236, // 276: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	237, // 277: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	238, // 278: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	240, // 279: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	242, // 280: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	246, // 281: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	248, // 282: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	250, // 283: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	252, // 284: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	216, // 285: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	220, // 286: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	222, // 287: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	224, // 288: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	227, // 289: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	255, // 290: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	258, // 291: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	9,   // 292: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 293: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 294: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 295: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	261, // 296: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	263, // 297: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	19,  // 298: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	28,  // 299: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	29,  // 300: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	29,  // 301: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	34,  // 302: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	37,  // 303: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	41,  // 304: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	44,  // 305: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	46,  // 306: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	39,  // 307: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 308: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	1,   // 309: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 310: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 311: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 312: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	48,  // 313: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	48,  // 314: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	48,  // 315: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	53,  // 316: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	55,  // 317: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	57,  // 318: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	59,  // 319: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	64,  // 320: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	59,  // 321: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	63,  // 322: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	67,  // 323: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	70,  // 324: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	72,  // 325: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	73,  // 326: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	76,  // 327: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	80,  // 328: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	99,  // 329: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	80,  // 330: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	98,  // 331: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	80,  // 332: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	103, // 333: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	105, // 334: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	80,  // 335: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	80,  // 336: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	80,  // 337: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	83,  // 338: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	85,  // 339: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	87,  // 340: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	89,  // 341: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	91,  // 342: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	108, // 343: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	110, // 344: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	108, // 345: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	113, // 346: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	106, // 347: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	116, // 348: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	106, // 349: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	119, // 350: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	80,  // 351: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	170, // 352: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	123, // 353: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	126, // 354: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	130, // 355: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	132, // 356: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	106, // 357: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	135, // 358: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	137, // 359: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	138, // 360: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	141, // 361: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	143, // 362: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	138, // 363: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	138, // 364: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	138, // 365: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	138, // 366: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	148, // 367: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	151, // 368: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	153, // 369: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	156, // 370: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	138, // 371: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	159, // 372: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	160, // 373: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	163, // 374: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	160, // 375: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	169, // 376: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	160, // 377: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	167, // 378: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	172, // 379: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	170, // 380: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	170, // 381: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	175, // 382: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	184, // 383: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	186, // 384: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	175, // 385: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	189, // 386: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	180, // 387: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	176, // 388: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	195, // 389: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	192, // 390: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	198, // 391: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	200, // 392: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	202, // 393: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	180, // 394: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	203, // 395: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	180, // 396: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	180, // 397: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	211, // 398: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	213, // 399: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	215, // 400: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	230, // 401: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	233, // 402: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	230, // 403: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	230, // 404: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	230, // 405: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	230, // 406: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	239, // 407: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	241, // 408: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	243, // 409: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	247, // 410: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	249, // 411: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	251, // 412: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	253, // 413: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	217, // 414: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	221, // 415: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	223, // 416: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	225, // 417: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	228, // 418: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	256, // 419: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	259, // 420: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	10,  // 421: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 422: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 423: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	170, // 424: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	262, // 425: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	264, // 426: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	298, // [298:427] is the sub-list for method output_type
+	169, // [169:298] is the sub-list for method input_type
 	169, // [169:169] is the sub-list for extension type_name
 	169, // [169:169] is the sub-list for extension extendee
 	0,   // [0:169] is the sub-list for field type_name
@@ -19503,21 +19600,21 @@ func file_atoll_proto_init() {
 	if File_atoll_proto != nil {
 		return
 	}
-	file_atoll_proto_msgTypes[36].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[78].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[112].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[136].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[162].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[194].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[202].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[223].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[38].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[80].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[114].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[138].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[164].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[196].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[204].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[225].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   272,
+			NumMessages:   274,
 			NumExtensions: 0,
 			NumServices:   15,
 		},

@@ -87,6 +87,9 @@ const (
 	// ClusterServiceGetConfigProcedure is the fully-qualified name of the ClusterService's GetConfig
 	// RPC.
 	ClusterServiceGetConfigProcedure = "/atoll.v1.ClusterService/GetConfig"
+	// ClusterServiceSetConfigProcedure is the fully-qualified name of the ClusterService's SetConfig
+	// RPC.
+	ClusterServiceSetConfigProcedure = "/atoll.v1.ClusterService/SetConfig"
 	// ClusterServiceDiagnoseProcedure is the fully-qualified name of the ClusterService's Diagnose RPC.
 	ClusterServiceDiagnoseProcedure = "/atoll.v1.ClusterService/Diagnose"
 	// ClusterServiceCreateTokenProcedure is the fully-qualified name of the ClusterService's
@@ -446,6 +449,8 @@ type ClusterServiceClient interface {
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error)
+	// SetConfig overrides repair-after, repair-rate or log-level at all servers, until it is unset.
+	SetConfig(context.Context, *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)
 	// Diagnose runs the server's part of `atoll doctor`.
 	Diagnose(context.Context, *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error)
 	// CreateToken makes a token with which another server may join.
@@ -500,6 +505,12 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(clusterServiceMethods.ByName("GetConfig")),
 			connect.WithClientOptions(opts...),
 		),
+		setConfig: connect.NewClient[atollv1.SetConfigRequest, atollv1.SetConfigResponse](
+			httpClient,
+			baseURL+ClusterServiceSetConfigProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("SetConfig")),
+			connect.WithClientOptions(opts...),
+		),
 		diagnose: connect.NewClient[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse](
 			httpClient,
 			baseURL+ClusterServiceDiagnoseProcedure,
@@ -540,6 +551,7 @@ type clusterServiceClient struct {
 	setNode         *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
 	addDisk         *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
 	getConfig       *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
+	setConfig       *connect.Client[atollv1.SetConfigRequest, atollv1.SetConfigResponse]
 	diagnose        *connect.Client[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse]
 	createToken     *connect.Client[atollv1.CreateTokenRequest, atollv1.CreateTokenResponse]
 	join            *connect.Client[atollv1.JoinRequest, atollv1.JoinResponse]
@@ -586,6 +598,15 @@ func (c *clusterServiceClient) AddDisk(ctx context.Context, req *atollv1.AddDisk
 // GetConfig calls atoll.v1.ClusterService.GetConfig.
 func (c *clusterServiceClient) GetConfig(ctx context.Context, req *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error) {
 	response, err := c.getConfig.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetConfig calls atoll.v1.ClusterService.SetConfig.
+func (c *clusterServiceClient) SetConfig(ctx context.Context, req *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
+	response, err := c.setConfig.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -651,6 +672,8 @@ type ClusterServiceHandler interface {
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error)
+	// SetConfig overrides repair-after, repair-rate or log-level at all servers, until it is unset.
+	SetConfig(context.Context, *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)
 	// Diagnose runs the server's part of `atoll doctor`.
 	Diagnose(context.Context, *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error)
 	// CreateToken makes a token with which another server may join.
@@ -701,6 +724,12 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 		connect.WithSchema(clusterServiceMethods.ByName("GetConfig")),
 		connect.WithHandlerOptions(opts...),
 	)
+	clusterServiceSetConfigHandler := connect.NewUnaryHandlerSimple(
+		ClusterServiceSetConfigProcedure,
+		svc.SetConfig,
+		connect.WithSchema(clusterServiceMethods.ByName("SetConfig")),
+		connect.WithHandlerOptions(opts...),
+	)
 	clusterServiceDiagnoseHandler := connect.NewUnaryHandlerSimple(
 		ClusterServiceDiagnoseProcedure,
 		svc.Diagnose,
@@ -743,6 +772,8 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 			clusterServiceAddDiskHandler.ServeHTTP(w, r)
 		case ClusterServiceGetConfigProcedure:
 			clusterServiceGetConfigHandler.ServeHTTP(w, r)
+		case ClusterServiceSetConfigProcedure:
+			clusterServiceSetConfigHandler.ServeHTTP(w, r)
 		case ClusterServiceDiagnoseProcedure:
 			clusterServiceDiagnoseHandler.ServeHTTP(w, r)
 		case ClusterServiceCreateTokenProcedure:
@@ -780,6 +811,10 @@ func (UnimplementedClusterServiceHandler) AddDisk(context.Context, *atollv1.AddD
 
 func (UnimplementedClusterServiceHandler) GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.GetConfig is not implemented"))
+}
+
+func (UnimplementedClusterServiceHandler) SetConfig(context.Context, *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.SetConfig is not implemented"))
 }
 
 func (UnimplementedClusterServiceHandler) Diagnose(context.Context, *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error) {

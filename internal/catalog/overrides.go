@@ -1,0 +1,24 @@
+package catalog
+
+import (
+	"context"
+	"log/slog"
+	"time"
+)
+
+const keyOverrides = statePrefix + "overrides"
+
+// Overrides replace settings of all servers while they run. A zero field leaves each server its own
+// value. Older servers ignore the record.
+type Overrides struct {
+	RepairAfter time.Duration `json:"repairAfter,omitempty"`
+	RepairRate  *int64        `json:"repairRate,omitempty"` // The rate is in bytes a second, and 0 is no limit.
+	LogLevel    *slog.Level   `json:"logLevel,omitempty"`
+}
+
+// ChangeOverrides calls change with the current record, perhaps several times, and stores the result
+// unless change fails.
+func (c *Catalog) ChangeOverrides(ctx context.Context, change func(*Overrides) error) error {
+	_, err := changeRecord(ctx, c, keyOverrides, nil, func(o *Overrides, _ bool) (bool, error) { return true, change(o) })
+	return err
+}

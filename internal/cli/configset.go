@@ -1,0 +1,47 @@
+package cli
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
+)
+
+// configVerbs are the commands that change settings.
+func (a *App) configVerbs() []*cobra.Command {
+	set := func(cmd *cobra.Command, name, value, done string) error {
+		return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+			if _, err := c.Cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: name, Value: value}); err != nil {
+				return needsNewerServer(err)
+			}
+			a.Hint("%s %s", name, done)
+			return nil
+		})
+	}
+	return []*cobra.Command{{
+		Use:   "set SETTING VALUE",
+		Short: "Change a setting at all servers, without a restart",
+		Long: `Change repair-after, repair-rate or log-level at all servers. The value takes
+effect immediately, outlasts restarts, and overrides each server's own setting
+until "atoll config unset". Servers of 0.2.0 and older ignore it.`,
+		Args:    cobra.ExactArgs(2),
+		Example: "  atoll config set repair-rate 50M\n  atoll config set log-level debug",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if args[1] == "" {
+				return client.Usagef(`the value is empty; "atoll config unset" removes one`)
+			}
+			return set(cmd, args[0], args[1], "is "+args[1]+" at all servers")
+		},
+	}, {
+		Use:     "unset SETTING",
+		Short:   "Let each server use its own value of a setting again",
+		Args:    cobra.ExactArgs(1),
+		Example: "  atoll config unset log-level",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return set(cmd, args[0], "", "has each server's own value again")
+		},
+	}}
+}
