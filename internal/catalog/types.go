@@ -99,6 +99,15 @@ type Healing struct {
 	Rate    int64  `json:"rate,omitempty"`    // bytes a second, lately
 	Waiting int    `json:"waiting,omitempty"` // segments whose owner has to settle them first
 	Err     string `json:"err,omitempty"`     // why it does not get on
+	Stall   Stall  `json:"stall,omitzero"`
+}
+
+// Stall describes the segments that a node keeps failing to copy, by the first of them.
+type Stall struct {
+	Segments int    `json:"segments"`
+	Medium   string `json:"medium"`            // Medium is the name, or else the ID.
+	Damaged  bool   `json:"damaged,omitempty"` // No replica of some block is intact.
+	Err      string `json:"err"`
 }
 
 // Copyset is a set of nodes in different failure domains that hold the copies

@@ -238,9 +238,9 @@ func drained(ctx context.Context, c *api.Client, what string, ids []uint32) (tex
 		return "", false, err
 	}
 	var left, rate int64
-	found, copysets := 0, 0
+	found, copysets, failing := 0, 0, false
 	for _, n := range r.Nodes {
-		left, rate = left+n.CopyBytes, rate+n.CopyRate
+		left, rate, failing = left+n.CopyBytes, rate+n.CopyRate, failing || n.CopyError != ""
 		if !slices.Contains(ids, n.Id) {
 			continue
 		}
@@ -258,6 +258,8 @@ func drained(ctx context.Context, c *api.Client, what string, ids []uint32) (tex
 	text = fmt.Sprintf("%s: %s left, %s to copy", what, count(copysets, "copyset"), client.FormatSize(left))
 	if rate > 0 {
 		text += fmt.Sprintf(", %s/s, %v", client.FormatSize(rate), (time.Duration(float64(left)/float64(rate)) * time.Second).Round(time.Second))
+	} else if failing {
+		text += `; copies fail, see "atoll status"`
 	}
 	return text, false, nil
 }

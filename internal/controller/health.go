@@ -43,6 +43,7 @@ func Health(st *catalog.State) Summary {
 	h.links()
 	h.copysets()
 	h.moves()
+	h.stalls()
 	h.domains()
 	h.slow()
 	h.defects()

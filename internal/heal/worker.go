@@ -46,6 +46,8 @@ type worker struct {
 		catalog.Healing
 		at    time.Time // of the last rate
 		bytes int64     // done then
+
+		failures map[atoll.SegmentID]failure
 	}
 }
 
@@ -54,7 +56,7 @@ func newWorker(h *Healer, id atoll.NodeID, node Node) *worker {
 		verified: map[atoll.SegmentID]atoll.BlockNo{}, places: map[atoll.CopysetID]atoll.NodeID{}, tried: map[atoll.MediumID]time.Time{}}
 	w.told = time.Now()
 	w.pacer = &limiter{rate: h.repairRate, users: h.opts.Users}
-	w.mu.at = time.Now()
+	w.mu.at, w.mu.failures = time.Now(), map[atoll.SegmentID]failure{}
 	return w
 }
 
@@ -99,6 +101,7 @@ func (w *worker) ripe(sets []catalog.Copyset) []catalog.Copyset {
 		if !slices.ContainsFunc(sets, func(s catalog.Copyset) bool { return s.ID == id }) {
 			delete(w.seen, id)
 			delete(w.stalled, id)
+			w.forgetFailures(func(seg atoll.SegmentID) bool { return seg.Copyset == id })
 		}
 	}
 	return out
@@ -142,6 +145,9 @@ func (w *worker) pass(ctx context.Context, st *catalog.State, sets []catalog.Cop
 			w.stalled[set.ID] = time.Now()
 		}
 		v.jobs = slices.DeleteFunc(v.jobs, func(j job) bool { return !failed[j.seg] || w.ignore(ctx, known, j.seg) })
+		w.forgetFailures(func(seg atoll.SegmentID) bool {
+			return seg.Copyset == set.ID && !slices.ContainsFunc(v.jobs, func(j job) bool { return j.seg == seg })
+		})
 		progress = w.finish(ctx, set, v) || progress
 	}
 	if len(jobs) > len(failed) {
@@ -230,7 +236,7 @@ func (w *worker) copyAll(ctx context.Context, jobs []job) map[atoll.SegmentID]bo
 	places := make(chan struct{}, copiesAtOnce)
 	for i, j := range jobs {
 		places <- struct{}{}
-		if _, is := w.h.opts.Catalog.State().Copysets[j.seg.Copyset].Incoming(w.id); !is || ctx.Err() != nil {
+		if _, is := w.h.opts.Catalog.State().Copysets[j.seg.Copyset].Incoming(w.id); !is || ctx.Err() != nil || time.Now().Before(w.failure(j.seg).retry) {
 			mu.Lock()
 			failed[j.seg] = true
 			mu.Unlock()
@@ -240,6 +246,9 @@ func (w *worker) copyAll(ctx context.Context, jobs []job) map[atoll.SegmentID]bo
 		all.Go(func() {
 			defer func() { <-places }()
 			err := w.copy(ctx, i, j)
+			if err != nil {
+				w.noteFailure(ctx, j.seg, err)
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -348,5 +357,6 @@ func (w *worker) progress() *catalog.Healing {
 		w.mu.at, w.mu.bytes = time.Now(), w.mu.Done
 	}
 	p := w.mu.Healing
+	p.Stall = stallOf(w.mu.failures)
 	return &p
 }
