@@ -19,13 +19,14 @@ func TestRollingRebootCopiesNothing(t *testing.T) {
 	for _, roles := range []string{"controller,node,gateway", "controller,node,gateway", "controller,node,gateway", "node,gateway"} {
 		c.join(roles, "--repair-after", repairAfter.String(), "--follow-after", "0")
 	}
-	hosts, client := c.all, c.join("gateway", "--follow-after", "0")
+	hosts := c.all
+	client := c.join("gateway", "--follow-after", "0")
 	c.healthy(client, len(hosts))
 	client.create("idle", "4M")
 	client.writeVolume("idle", 0, noise(1, 4<<20))
 	h := newHistory(t, 16<<20)
 	l := startLoad(h, false, dialer(client.create("disk", "16M")))
-	// Until its third node joined, the cluster had smaller copysets, which have been completed.
+	c.healthy(client, len(hosts)) // The copysets from before the third node joined are complete now.
 	eventually(t, "the cluster can spare a host", func() bool { return client.try("host", "maintenance", "host1", "--dry-run").code == 0 })
 	moves := func() string { return client.atoll("events", "--kind", "move") }
 	before := moves()

@@ -25,7 +25,7 @@ func Events(old, now *catalog.State) []catalog.Event {
 			add("node", "", name, "joined the cluster from %s", n.Host)
 		case was.State != n.State:
 			add("node", "", name, "is %s now", n.State)
-		case is == before:
+		case is == before || n.State == catalog.NodeRemoved:
 		case is == "":
 			add("node", "", name, "is healthy again")
 		default:

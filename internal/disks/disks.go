@@ -360,7 +360,7 @@ func (d *Set) reportOne(ctx context.Context, k *Disk) error {
 	asked, cancel := context.WithTimeout(ctx, ReportTimeout)
 	st, err := k.Node.Stat(asked)
 	cancel()
-	if err != nil && ctx.Err() == nil && asked.Err() != nil {
+	if err != nil && ctx.Err() == nil && asked.Err() != nil && !d.removed(k.Record.ID) {
 		return d.reportSilent(ctx, k)
 	}
 	if err != nil {

@@ -18,7 +18,7 @@ func TestStalledDrainSaysWhy(t *testing.T) {
 	s := start(t, cfg, Options{})
 	create(t, s, "broken", "writethrough")
 	dev := open(t, s, "broken")
-	put(t, dev, 0, 7)
+	put(t, dev, 0, 4096, 7)
 	export.Release(dev)
 	mustStop(t, s)
 	for _, path := range cfg.Disks {

@@ -59,9 +59,13 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 			return nil
 		}
 	case *atollv1.FinalizeUpgradeRequest:
-		c.What = fmt.Sprint("finalize the upgrade at format level ", response[atollv1.FinalizeUpgradeResponse](c).GetLevel())
+		r := response[atollv1.FinalizeUpgradeResponse](c)
+		if r.GetLevel() == r.GetPreviousLevel() {
+			return nil
+		}
+		c.What = fmt.Sprint("finalize the upgrade at format level ", r.Level)
 	case *atollv1.SetConfigRequest:
-		c.What = "set to " + cmp.Or(q.Value, "each server's own value")
+		c.What = "change setting to " + cmp.Or(q.Value, "each server's own value")
 	case *atollv1.DrainHostRequest:
 		if q.Cancel {
 			c.What = "undrain host"
