@@ -29,7 +29,9 @@ type Backend interface {
 	Nodes(ctx context.Context) ([]*atollv1.Node, error)
 	SetNode(ctx context.Context, req *atollv1.SetNodeRequest) (*atollv1.Node, error)
 	AddDisk(ctx context.Context, req *atollv1.AddDiskRequest) (*atollv1.Node, error)
+	FinalizeUpgrade(ctx context.Context, req *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
 	Config(ctx context.Context) ([]*atollv1.Setting, error)
+	SetConfig(ctx context.Context, req *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)
 	Diagnose(ctx context.Context) ([]*atollv1.Finding, error)
 	CreateToken(ctx context.Context, ttl time.Duration) (token string, expires time.Time, err error)
 	Join(ctx context.Context, req *atollv1.JoinRequest) (*atollv1.JoinResponse, error)
@@ -51,6 +53,7 @@ type Backend interface {
 	CheckVolume(ctx context.Context, req *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error)
 
 	Members
+	Hosts
 	Versions
 	Names
 	Trash
@@ -191,6 +194,7 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	b := o.Backend
 	mux.Handle(atollv1connect.NewClusterServiceHandler(clusterService{b}, opts...))
 	mux.Handle(atollv1connect.NewMemberServiceHandler(memberService{b}, opts...))
+	mux.Handle(atollv1connect.NewHostServiceHandler(b, opts...))
 	mux.Handle(atollv1connect.NewVolumeServiceHandler(volumeService{b}, opts...))
 	mux.Handle(atollv1connect.NewVersionServiceHandler(versionService{b}, opts...))
 	mux.Handle(atollv1connect.NewNamespaceServiceHandler(b, opts...))
@@ -352,7 +356,7 @@ func objectOf(request any) string {
 		return ""
 	}
 	r := m.ProtoReflect()
-	for _, name := range []protoreflect.Name{"name", "path", "from", "medium", "user", "server", "id"} {
+	for _, name := range []protoreflect.Name{"name", "path", "from", "medium", "user", "server", "id", "host"} {
 		if f := r.Descriptor().Fields().ByName(name); f != nil && !f.IsList() && r.Has(f) {
 			return r.Get(f).String()
 		}

@@ -43,6 +43,9 @@ type Node struct {
 	Created     time.Time    `json:"created"`
 	Down        time.Time    `json:"down,omitzero"`  // since when the controller knows it as down
 	Heir        atoll.NodeID `json:"heir,omitempty"` // of a draining node: the one to take its place
+	// Remove has the leader remove a draining node once it is drained. Older servers drop the
+	// field, and the node then stays until an operator removes it.
+	Remove bool `json:"remove,omitempty"`
 
 	// From the node's report, which lives as long as its process's lease.
 	Up     bool       `json:"up"`
@@ -96,6 +99,15 @@ type Healing struct {
 	Rate    int64  `json:"rate,omitempty"`    // bytes a second, lately
 	Waiting int    `json:"waiting,omitempty"` // segments whose owner has to settle them first
 	Err     string `json:"err,omitempty"`     // why it does not get on
+	Stall   Stall  `json:"stall,omitzero"`
+}
+
+// Stall describes the segments that a node keeps failing to copy, by the first of them.
+type Stall struct {
+	Segments int    `json:"segments"`
+	Medium   string `json:"medium"`            // Medium is the name, or else the ID.
+	Damaged  bool   `json:"damaged,omitempty"` // No replica of some block is intact.
+	Err      string `json:"err"`
 }
 
 // Copyset is a set of nodes in different failure domains that hold the copies

@@ -87,6 +87,9 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 			mark = "   ← queried"
 		}
 		fmt.Fprintf(a.Out, "server     %s, pid %d, up %s, %s%s\n", p.Host, p.Pid, client.Ago(p.Started.AsTime()), strings.Join(p.Roles, "+"), mark)
+		if p.Version != "" {
+			fmt.Fprintf(a.Out, "           release %s\n", p.Version)
+		}
 		if p.Nbd != "" {
 			fmt.Fprintf(a.Out, "           api %s   nbd %s\n", p.Api, p.Nbd)
 		}
@@ -95,6 +98,9 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 		}
 	}
 	fmt.Fprintf(a.Out, "cluster    %s   atoll %s\n", s.ClusterId, s.Version)
+	if s.FormatLevel > 0 {
+		fmt.Fprintf(a.Out, "           format level %d\n", s.FormatLevel)
+	}
 }
 
 // printProblems prints each problem with its fix.
@@ -268,7 +274,7 @@ func (a *App) movesText(n *atollv1.Node) string {
 
 func (a *App) configCommand() *cobra.Command {
 	var origin bool
-	cmd := &cobra.Command{Use: "config", Short: "Show a server's settings", GroupID: "look"}
+	cmd := &cobra.Command{Use: "config", Short: "Show a server's settings, or change some at all servers", GroupID: "look"}
 	show := &cobra.Command{
 		Use:   "show",
 		Short: "Show the running server's settings",
@@ -300,7 +306,7 @@ func (a *App) configCommand() *cobra.Command {
 		},
 	}
 	show.Flags().BoolVar(&origin, "origin", false, "also show where each value comes from")
-	cmd.AddCommand(show)
+	cmd.AddCommand(append(a.configVerbs(), show)...)
 	return cmd
 }
 

@@ -48,6 +48,7 @@ type repairPlan struct {
 	Cancel []cancelMove
 	Down   []catalog.Node // down, or up again, and not noted so
 	Stuck  []atoll.CopysetID
+	Remove []atoll.NodeID // These nodes are drained and were to be removed then.
 }
 
 // planRepair decides which members of copysets are to be replaced by which
@@ -57,6 +58,9 @@ func planRepair(st *catalog.State, now time.Time, after time.Duration) repairPla
 	for _, n := range r.nodes {
 		if n.State != catalog.NodeRemoved && (gone(n) == n.Down.IsZero() || n.Down.Sub(now) > clockSlack) {
 			r.out.Down = append(r.out.Down, n)
+		}
+		if n.State == catalog.NodeDraining && n.Remove && r.member[n.ID]+r.incoming[n.ID] == 0 {
+			r.out.Remove = append(r.out.Remove, n.ID)
 		}
 	}
 	var wants []want
@@ -114,7 +118,7 @@ type repairer struct {
 }
 
 func newRepairer(st *catalog.State, now time.Time, after time.Duration) *repairer {
-	if after <= 0 {
+	if after = cmp.Or(st.Overrides.RepairAfter, after); after <= 0 {
 		after = DefaultRepairAfter
 	}
 	r := &repairer{st: st, now: now, after: after, incoming: map[atoll.NodeID]int{}, member: map[atoll.NodeID]int{},
@@ -190,10 +194,9 @@ func (r *repairer) downFor(n catalog.Node, d time.Duration) bool {
 // says that without it no redundancy is left.
 func (r *repairer) fate(id atoll.NodeID, alone bool) catalog.MoveReason {
 	n, is := r.st.Nodes[id]
+	overdue := r.downFor(n, r.after) || alone && r.downFor(n, min(r.after, urgent))
 	switch {
-	case !is || n.State == catalog.NodeRemoved || r.downFor(n, r.after):
-		return catalog.MoveLost
-	case alone && r.downFor(n, min(r.after, urgent)):
+	case !is || n.State == catalog.NodeRemoved || overdue && !r.st.Maintenance.Has(n.Host):
 		return catalog.MoveLost
 	case n.State == catalog.NodeDraining:
 		return catalog.MoveDrain

@@ -36,6 +36,8 @@ type Options struct {
 	Client func(catalog.Process) (*api.Client, error)
 	// StepAuthorities advances a rotation of the CA.
 	StepAuthorities func(context.Context) error
+	// Host is the name of this server's host.
+	Host string
 	// Leads reports whether this server is the elected controller.
 	Leads func() bool
 	// Note records an event.
@@ -50,6 +52,9 @@ type Options struct {
 	RepairFrom time.Duration // RepairFrom is how long a node is down before it counts as lost.
 	Level      int           // Level is the newest format level of this program.
 	Demo       bool          // Demo makes checks more frequent.
+
+	// AutoFinalize raises the format level as soon as all servers support a higher one.
+	AutoFinalize bool
 }
 
 // Worker does the cluster's periodic work while its server leads.

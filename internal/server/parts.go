@@ -98,8 +98,8 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	}
 	s.worker = maintenance.New(maintenance.Options{
 		Catalog: s.cat, Nodes: s.nodes, Media: s.volumes, Quotas: s.quotas, Client: s.router.Client, Versions: s.control.Backend, StepAuthorities: s.membership.StepAuthorities,
-		Leads: s.leads, Note: s.events.Note, Fail: s.fail, Stopping: s.stopping, Log: s.log, Registry: s.reg,
-		Keys: s.keys, RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, Demo: s.opts.Demo,
+		Host: s.session().Process().Host, Leads: s.leads, Note: s.events.Note, Fail: s.fail, Stopping: s.stopping, Log: s.log, Registry: s.reg,
+		Keys: s.keys, RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, AutoFinalize: s.cfg.AutoFinalize || s.opts.Demo, Demo: s.opts.Demo,
 	})
 	s.wg.Go(func() { s.worker.Run(bg) })
 	s.wg.Go(func() { mirrors.Run(bg) })
@@ -116,12 +116,12 @@ func (s *Server) newControl() {
 	s.monitor = health.New(health.Options{
 		Catalog: s.cat, Nodes: s.nodes, Membership: s.membership, Disks: s.disks, Media: s.volumes, Router: s.router,
 		Session: s.session, Leads: s.leads, Note: s.events.Note, Group: &s.wg, Log: s.log, Registry: s.reg,
-		Data: s.cfg.Data, Listen: s.cfg.Listen, Replicas: s.cfg.Replicas, Level: s.opts.level,
+		Data: s.cfg.Data, Listen: s.cfg.Listen, Replicas: s.cfg.Replicas,
 		ExternalEtcd: len(s.cfg.Etcd) > 0, OpenGateways: s.openGateways, Demo: s.opts.Demo,
 	})
 	b := service.New(service.Options{
 		Catalog: s.cat, Media: s.volumes, Exports: s.exports, Quotas: s.quotas, Stats: s.stats,
-		Router: s.router, Disks: s.disks, Health: s.monitor, Auth: s.logins,
+		Router: s.router, Disks: s.disks, Health: s.monitor, Auth: s.logins, Voters: s.membership.Voters,
 		URLs: s.nbd.URLs, SharedURL: s.sharedURL, Redis: s.redis, Mounts: s.files, Settings: s.cfg.settingMessages, Session: s.session, Note: s.events.Note,
 		Keys: s.keys, KeySource: s.cfg.Key, Stopping: s.stopping, Group: &s.wg, Background: s.users, Log: s.log,
 		Node: s.cfg.has("node"), Gateway: s.cfg.has("gateway"), Replicas: s.cfg.Replicas, RepairFrom: s.cfg.RepairFrom, TrashKeep: s.cfg.TrashKeep,

@@ -58,6 +58,18 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 		if response[atollv1.DeleteVersionResponse](c).GetVersion().GetInternal() {
 			return nil
 		}
+	case *atollv1.FinalizeUpgradeRequest:
+		r := response[atollv1.FinalizeUpgradeResponse](c)
+		if r.GetLevel() == r.GetPreviousLevel() {
+			return nil
+		}
+		c.What = fmt.Sprint("finalize the upgrade at format level ", r.Level)
+	case *atollv1.SetConfigRequest:
+		c.What = "change setting to " + cmp.Or(q.Value, "each server's own value")
+	case *atollv1.DrainHostRequest:
+		if q.Cancel {
+			c.What = "undrain host"
+		}
 	case *atollv1.SetNodeRequest:
 		return []catalog.Event{{Kind: "call", Text: "set node to " + q.State, Object: fmt.Sprintf("node %d", q.Id)}}
 	}

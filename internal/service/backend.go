@@ -58,6 +58,8 @@ type Options struct {
 	Mounts ClientLister
 	// Settings lists the server's settings.
 	Settings func() []*atollv1.Setting
+	// Voters lists the servers whose etcd members vote.
+	Voters func(context.Context) ([]string, error)
 	// Session returns the server's present session.
 	Session func() *catalog.Session
 	// Note records an event.
@@ -140,9 +142,6 @@ func (b *Backend) Nodes(context.Context) ([]*atollv1.Node, error) {
 	sort.Slice(out, func(i, j int) bool { return out[i].Id < out[j].Id })
 	return out, nil
 }
-
-// Config implements api.Backend.
-func (b *Backend) Config(context.Context) ([]*atollv1.Setting, error) { return b.opts.Settings(), nil }
 
 // defaultReplicas returns the number of replicas of a volume that specifies none.
 func (b *Backend) defaultReplicas() int {

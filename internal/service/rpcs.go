@@ -51,7 +51,14 @@ func allRPCs() []rpc {
 		{procedure: rpcs.ClusterServiceSetNodeProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceAddDiskProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceGetConfigProcedure, who: admins},
+		{procedure: rpcs.ClusterServiceSetConfigProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceCreateTokenProcedure, who: admins},
+		{procedure: rpcs.ClusterServiceFinalizeUpgradeProcedure, who: admins},
+
+		{procedure: rpcs.HostServiceDrainHostProcedure, who: admins},
+		{procedure: rpcs.HostServiceStartMaintenanceProcedure, who: admins},
+		{procedure: rpcs.HostServiceEndMaintenanceProcedure, who: admins},
+		{procedure: rpcs.HostServiceHandOverMediaProcedure, who: admins},
 
 		{procedure: rpcs.MemberServiceListControllersProcedure, who: admins},
 		{procedure: rpcs.MemberServiceAddControllerProcedure, who: admins},

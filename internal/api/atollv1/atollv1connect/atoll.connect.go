@@ -36,6 +36,8 @@ const _ = connect.IsAtLeastVersion1_13_0
 const (
 	// ClusterServiceName is the fully-qualified name of the ClusterService service.
 	ClusterServiceName = "atoll.v1.ClusterService"
+	// HostServiceName is the fully-qualified name of the HostService service.
+	HostServiceName = "atoll.v1.HostService"
 	// MemberServiceName is the fully-qualified name of the MemberService service.
 	MemberServiceName = "atoll.v1.MemberService"
 	// VolumeServiceName is the fully-qualified name of the VolumeService service.
@@ -85,6 +87,9 @@ const (
 	// ClusterServiceGetConfigProcedure is the fully-qualified name of the ClusterService's GetConfig
 	// RPC.
 	ClusterServiceGetConfigProcedure = "/atoll.v1.ClusterService/GetConfig"
+	// ClusterServiceSetConfigProcedure is the fully-qualified name of the ClusterService's SetConfig
+	// RPC.
+	ClusterServiceSetConfigProcedure = "/atoll.v1.ClusterService/SetConfig"
 	// ClusterServiceDiagnoseProcedure is the fully-qualified name of the ClusterService's Diagnose RPC.
 	ClusterServiceDiagnoseProcedure = "/atoll.v1.ClusterService/Diagnose"
 	// ClusterServiceCreateTokenProcedure is the fully-qualified name of the ClusterService's
@@ -95,6 +100,20 @@ const (
 	// ClusterServiceParseQuantityProcedure is the fully-qualified name of the ClusterService's
 	// ParseQuantity RPC.
 	ClusterServiceParseQuantityProcedure = "/atoll.v1.ClusterService/ParseQuantity"
+	// ClusterServiceFinalizeUpgradeProcedure is the fully-qualified name of the ClusterService's
+	// FinalizeUpgrade RPC.
+	ClusterServiceFinalizeUpgradeProcedure = "/atoll.v1.ClusterService/FinalizeUpgrade"
+	// HostServiceDrainHostProcedure is the fully-qualified name of the HostService's DrainHost RPC.
+	HostServiceDrainHostProcedure = "/atoll.v1.HostService/DrainHost"
+	// HostServiceStartMaintenanceProcedure is the fully-qualified name of the HostService's
+	// StartMaintenance RPC.
+	HostServiceStartMaintenanceProcedure = "/atoll.v1.HostService/StartMaintenance"
+	// HostServiceEndMaintenanceProcedure is the fully-qualified name of the HostService's
+	// EndMaintenance RPC.
+	HostServiceEndMaintenanceProcedure = "/atoll.v1.HostService/EndMaintenance"
+	// HostServiceHandOverMediaProcedure is the fully-qualified name of the HostService's HandOverMedia
+	// RPC.
+	HostServiceHandOverMediaProcedure = "/atoll.v1.HostService/HandOverMedia"
 	// MemberServiceListControllersProcedure is the fully-qualified name of the MemberService's
 	// ListControllers RPC.
 	MemberServiceListControllersProcedure = "/atoll.v1.MemberService/ListControllers"
@@ -430,6 +449,8 @@ type ClusterServiceClient interface {
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error)
+	// SetConfig overrides repair-after, repair-rate or log-level at all servers, until it is unset.
+	SetConfig(context.Context, *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)
 	// Diagnose runs the server's part of `atoll doctor`.
 	Diagnose(context.Context, *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error)
 	// CreateToken makes a token with which another server may join.
@@ -438,6 +459,9 @@ type ClusterServiceClient interface {
 	Join(context.Context, *atollv1.JoinRequest) (*atollv1.JoinResponse, error)
 	// ParseQuantity reads a size, a rate or a duration as the command line does.
 	ParseQuantity(context.Context, *atollv1.ParseQuantityRequest) (*atollv1.ParseQuantityResponse, error)
+	// FinalizeUpgrade raises the format level to that of the servers' release, which ends
+	// the way back. It is refused while any server, running or not, is older.
+	FinalizeUpgrade(context.Context, *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
 }
 
 // NewClusterServiceClient constructs a client for the atoll.v1.ClusterService service. By default,
@@ -481,6 +505,12 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(clusterServiceMethods.ByName("GetConfig")),
 			connect.WithClientOptions(opts...),
 		),
+		setConfig: connect.NewClient[atollv1.SetConfigRequest, atollv1.SetConfigResponse](
+			httpClient,
+			baseURL+ClusterServiceSetConfigProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("SetConfig")),
+			connect.WithClientOptions(opts...),
+		),
 		diagnose: connect.NewClient[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse](
 			httpClient,
 			baseURL+ClusterServiceDiagnoseProcedure,
@@ -505,20 +535,28 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(clusterServiceMethods.ByName("ParseQuantity")),
 			connect.WithClientOptions(opts...),
 		),
+		finalizeUpgrade: connect.NewClient[atollv1.FinalizeUpgradeRequest, atollv1.FinalizeUpgradeResponse](
+			httpClient,
+			baseURL+ClusterServiceFinalizeUpgradeProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("FinalizeUpgrade")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // clusterServiceClient implements ClusterServiceClient.
 type clusterServiceClient struct {
-	getStatus     *connect.Client[atollv1.GetStatusRequest, atollv1.GetStatusResponse]
-	listNodes     *connect.Client[atollv1.ListNodesRequest, atollv1.ListNodesResponse]
-	setNode       *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
-	addDisk       *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
-	getConfig     *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
-	diagnose      *connect.Client[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse]
-	createToken   *connect.Client[atollv1.CreateTokenRequest, atollv1.CreateTokenResponse]
-	join          *connect.Client[atollv1.JoinRequest, atollv1.JoinResponse]
-	parseQuantity *connect.Client[atollv1.ParseQuantityRequest, atollv1.ParseQuantityResponse]
+	getStatus       *connect.Client[atollv1.GetStatusRequest, atollv1.GetStatusResponse]
+	listNodes       *connect.Client[atollv1.ListNodesRequest, atollv1.ListNodesResponse]
+	setNode         *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
+	addDisk         *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
+	getConfig       *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
+	setConfig       *connect.Client[atollv1.SetConfigRequest, atollv1.SetConfigResponse]
+	diagnose        *connect.Client[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse]
+	createToken     *connect.Client[atollv1.CreateTokenRequest, atollv1.CreateTokenResponse]
+	join            *connect.Client[atollv1.JoinRequest, atollv1.JoinResponse]
+	parseQuantity   *connect.Client[atollv1.ParseQuantityRequest, atollv1.ParseQuantityResponse]
+	finalizeUpgrade *connect.Client[atollv1.FinalizeUpgradeRequest, atollv1.FinalizeUpgradeResponse]
 }
 
 // GetStatus calls atoll.v1.ClusterService.GetStatus.
@@ -566,6 +604,15 @@ func (c *clusterServiceClient) GetConfig(ctx context.Context, req *atollv1.GetCo
 	return nil, err
 }
 
+// SetConfig calls atoll.v1.ClusterService.SetConfig.
+func (c *clusterServiceClient) SetConfig(ctx context.Context, req *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
+	response, err := c.setConfig.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // Diagnose calls atoll.v1.ClusterService.Diagnose.
 func (c *clusterServiceClient) Diagnose(ctx context.Context, req *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error) {
 	response, err := c.diagnose.CallUnary(ctx, connect.NewRequest(req))
@@ -602,6 +649,15 @@ func (c *clusterServiceClient) ParseQuantity(ctx context.Context, req *atollv1.P
 	return nil, err
 }
 
+// FinalizeUpgrade calls atoll.v1.ClusterService.FinalizeUpgrade.
+func (c *clusterServiceClient) FinalizeUpgrade(ctx context.Context, req *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error) {
+	response, err := c.finalizeUpgrade.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ClusterServiceHandler is an implementation of the atoll.v1.ClusterService service.
 type ClusterServiceHandler interface {
 	// GetStatus sums up health, capacity, nodes and media.
@@ -616,6 +672,8 @@ type ClusterServiceHandler interface {
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error)
+	// SetConfig overrides repair-after, repair-rate or log-level at all servers, until it is unset.
+	SetConfig(context.Context, *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)
 	// Diagnose runs the server's part of `atoll doctor`.
 	Diagnose(context.Context, *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error)
 	// CreateToken makes a token with which another server may join.
@@ -624,6 +682,9 @@ type ClusterServiceHandler interface {
 	Join(context.Context, *atollv1.JoinRequest) (*atollv1.JoinResponse, error)
 	// ParseQuantity reads a size, a rate or a duration as the command line does.
 	ParseQuantity(context.Context, *atollv1.ParseQuantityRequest) (*atollv1.ParseQuantityResponse, error)
+	// FinalizeUpgrade raises the format level to that of the servers' release, which ends
+	// the way back. It is refused while any server, running or not, is older.
+	FinalizeUpgrade(context.Context, *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
 }
 
 // NewClusterServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -663,6 +724,12 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 		connect.WithSchema(clusterServiceMethods.ByName("GetConfig")),
 		connect.WithHandlerOptions(opts...),
 	)
+	clusterServiceSetConfigHandler := connect.NewUnaryHandlerSimple(
+		ClusterServiceSetConfigProcedure,
+		svc.SetConfig,
+		connect.WithSchema(clusterServiceMethods.ByName("SetConfig")),
+		connect.WithHandlerOptions(opts...),
+	)
 	clusterServiceDiagnoseHandler := connect.NewUnaryHandlerSimple(
 		ClusterServiceDiagnoseProcedure,
 		svc.Diagnose,
@@ -687,6 +754,12 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 		connect.WithSchema(clusterServiceMethods.ByName("ParseQuantity")),
 		connect.WithHandlerOptions(opts...),
 	)
+	clusterServiceFinalizeUpgradeHandler := connect.NewUnaryHandlerSimple(
+		ClusterServiceFinalizeUpgradeProcedure,
+		svc.FinalizeUpgrade,
+		connect.WithSchema(clusterServiceMethods.ByName("FinalizeUpgrade")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.ClusterService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case ClusterServiceGetStatusProcedure:
@@ -699,6 +772,8 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 			clusterServiceAddDiskHandler.ServeHTTP(w, r)
 		case ClusterServiceGetConfigProcedure:
 			clusterServiceGetConfigHandler.ServeHTTP(w, r)
+		case ClusterServiceSetConfigProcedure:
+			clusterServiceSetConfigHandler.ServeHTTP(w, r)
 		case ClusterServiceDiagnoseProcedure:
 			clusterServiceDiagnoseHandler.ServeHTTP(w, r)
 		case ClusterServiceCreateTokenProcedure:
@@ -707,6 +782,8 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 			clusterServiceJoinHandler.ServeHTTP(w, r)
 		case ClusterServiceParseQuantityProcedure:
 			clusterServiceParseQuantityHandler.ServeHTTP(w, r)
+		case ClusterServiceFinalizeUpgradeProcedure:
+			clusterServiceFinalizeUpgradeHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -736,6 +813,10 @@ func (UnimplementedClusterServiceHandler) GetConfig(context.Context, *atollv1.Ge
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.GetConfig is not implemented"))
 }
 
+func (UnimplementedClusterServiceHandler) SetConfig(context.Context, *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.SetConfig is not implemented"))
+}
+
 func (UnimplementedClusterServiceHandler) Diagnose(context.Context, *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.Diagnose is not implemented"))
 }
@@ -750,6 +831,186 @@ func (UnimplementedClusterServiceHandler) Join(context.Context, *atollv1.JoinReq
 
 func (UnimplementedClusterServiceHandler) ParseQuantity(context.Context, *atollv1.ParseQuantityRequest) (*atollv1.ParseQuantityResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.ParseQuantity is not implemented"))
+}
+
+func (UnimplementedClusterServiceHandler) FinalizeUpgrade(context.Context, *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.FinalizeUpgrade is not implemented"))
+}
+
+// HostServiceClient is a client for the atoll.v1.HostService service.
+type HostServiceClient interface {
+	// DrainHost drains all nodes of a host, or cancels that. It is refused if the other
+	// hosts cannot take the data.
+	DrainHost(context.Context, *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error)
+	// StartMaintenance checks that the cluster can spare a host, and has its servers hand
+	// over their media. For the stated time they get none, and its nodes are not repaired.
+	StartMaintenance(context.Context, *atollv1.StartMaintenanceRequest) (*atollv1.StartMaintenanceResponse, error)
+	// EndMaintenance ends a host's maintenance early.
+	EndMaintenance(context.Context, *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error)
+	// HandOverMedia has the answering server hand over its media. Servers call it.
+	HandOverMedia(context.Context, *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error)
+}
+
+// NewHostServiceClient constructs a client for the atoll.v1.HostService service. By default, it
+// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
+// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
+// connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewHostServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) HostServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	hostServiceMethods := atollv1.File_atoll_proto.Services().ByName("HostService").Methods()
+	return &hostServiceClient{
+		drainHost: connect.NewClient[atollv1.DrainHostRequest, atollv1.DrainHostResponse](
+			httpClient,
+			baseURL+HostServiceDrainHostProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("DrainHost")),
+			connect.WithClientOptions(opts...),
+		),
+		startMaintenance: connect.NewClient[atollv1.StartMaintenanceRequest, atollv1.StartMaintenanceResponse](
+			httpClient,
+			baseURL+HostServiceStartMaintenanceProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("StartMaintenance")),
+			connect.WithClientOptions(opts...),
+		),
+		endMaintenance: connect.NewClient[atollv1.EndMaintenanceRequest, atollv1.EndMaintenanceResponse](
+			httpClient,
+			baseURL+HostServiceEndMaintenanceProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("EndMaintenance")),
+			connect.WithClientOptions(opts...),
+		),
+		handOverMedia: connect.NewClient[atollv1.HandOverMediaRequest, atollv1.HandOverMediaResponse](
+			httpClient,
+			baseURL+HostServiceHandOverMediaProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("HandOverMedia")),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// hostServiceClient implements HostServiceClient.
+type hostServiceClient struct {
+	drainHost        *connect.Client[atollv1.DrainHostRequest, atollv1.DrainHostResponse]
+	startMaintenance *connect.Client[atollv1.StartMaintenanceRequest, atollv1.StartMaintenanceResponse]
+	endMaintenance   *connect.Client[atollv1.EndMaintenanceRequest, atollv1.EndMaintenanceResponse]
+	handOverMedia    *connect.Client[atollv1.HandOverMediaRequest, atollv1.HandOverMediaResponse]
+}
+
+// DrainHost calls atoll.v1.HostService.DrainHost.
+func (c *hostServiceClient) DrainHost(ctx context.Context, req *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error) {
+	response, err := c.drainHost.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// StartMaintenance calls atoll.v1.HostService.StartMaintenance.
+func (c *hostServiceClient) StartMaintenance(ctx context.Context, req *atollv1.StartMaintenanceRequest) (*atollv1.StartMaintenanceResponse, error) {
+	response, err := c.startMaintenance.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// EndMaintenance calls atoll.v1.HostService.EndMaintenance.
+func (c *hostServiceClient) EndMaintenance(ctx context.Context, req *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error) {
+	response, err := c.endMaintenance.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// HandOverMedia calls atoll.v1.HostService.HandOverMedia.
+func (c *hostServiceClient) HandOverMedia(ctx context.Context, req *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error) {
+	response, err := c.handOverMedia.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// HostServiceHandler is an implementation of the atoll.v1.HostService service.
+type HostServiceHandler interface {
+	// DrainHost drains all nodes of a host, or cancels that. It is refused if the other
+	// hosts cannot take the data.
+	DrainHost(context.Context, *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error)
+	// StartMaintenance checks that the cluster can spare a host, and has its servers hand
+	// over their media. For the stated time they get none, and its nodes are not repaired.
+	StartMaintenance(context.Context, *atollv1.StartMaintenanceRequest) (*atollv1.StartMaintenanceResponse, error)
+	// EndMaintenance ends a host's maintenance early.
+	EndMaintenance(context.Context, *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error)
+	// HandOverMedia has the answering server hand over its media. Servers call it.
+	HandOverMedia(context.Context, *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error)
+}
+
+// NewHostServiceHandler builds an HTTP handler from the service implementation. It returns the path
+// on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	hostServiceMethods := atollv1.File_atoll_proto.Services().ByName("HostService").Methods()
+	hostServiceDrainHostHandler := connect.NewUnaryHandlerSimple(
+		HostServiceDrainHostProcedure,
+		svc.DrainHost,
+		connect.WithSchema(hostServiceMethods.ByName("DrainHost")),
+		connect.WithHandlerOptions(opts...),
+	)
+	hostServiceStartMaintenanceHandler := connect.NewUnaryHandlerSimple(
+		HostServiceStartMaintenanceProcedure,
+		svc.StartMaintenance,
+		connect.WithSchema(hostServiceMethods.ByName("StartMaintenance")),
+		connect.WithHandlerOptions(opts...),
+	)
+	hostServiceEndMaintenanceHandler := connect.NewUnaryHandlerSimple(
+		HostServiceEndMaintenanceProcedure,
+		svc.EndMaintenance,
+		connect.WithSchema(hostServiceMethods.ByName("EndMaintenance")),
+		connect.WithHandlerOptions(opts...),
+	)
+	hostServiceHandOverMediaHandler := connect.NewUnaryHandlerSimple(
+		HostServiceHandOverMediaProcedure,
+		svc.HandOverMedia,
+		connect.WithSchema(hostServiceMethods.ByName("HandOverMedia")),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/atoll.v1.HostService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case HostServiceDrainHostProcedure:
+			hostServiceDrainHostHandler.ServeHTTP(w, r)
+		case HostServiceStartMaintenanceProcedure:
+			hostServiceStartMaintenanceHandler.ServeHTTP(w, r)
+		case HostServiceEndMaintenanceProcedure:
+			hostServiceEndMaintenanceHandler.ServeHTTP(w, r)
+		case HostServiceHandOverMediaProcedure:
+			hostServiceHandOverMediaHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedHostServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedHostServiceHandler struct{}
+
+func (UnimplementedHostServiceHandler) DrainHost(context.Context, *atollv1.DrainHostRequest) (*atollv1.DrainHostResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.DrainHost is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) StartMaintenance(context.Context, *atollv1.StartMaintenanceRequest) (*atollv1.StartMaintenanceResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.StartMaintenance is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) EndMaintenance(context.Context, *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.EndMaintenance is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) HandOverMedia(context.Context, *atollv1.HandOverMediaRequest) (*atollv1.HandOverMediaResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.HostService.HandOverMedia is not implemented"))
 }
 
 // MemberServiceClient is a client for the atoll.v1.MemberService service.
