@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/atollstore/atoll/internal/pki"
 	"github.com/atollstore/atoll/internal/textfile"
 )
 
@@ -101,7 +102,7 @@ func trust(file string) (*tls.Config, error) {
 	if !pool.AppendCertsFromPEM([]byte(pem)) {
 		return nil, fmt.Errorf("%s holds no certificate", file)
 	}
-	return &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}, nil
+	return &tls.Config{RootCAs: pool, MinVersion: pki.MinVersionFor([]byte(pem))}, nil
 }
 
 // show adds a certificate to settings. Its files are read for each connection,

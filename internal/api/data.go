@@ -87,5 +87,5 @@ func (c *Client) TLSFor(ctx context.Context, uri string) *tls.Config {
 	for _, authority := range list.Authorities {
 		roots.AppendCertsFromPEM([]byte(authority.Certificate))
 	}
-	return &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
+	return &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13} // This version asks for the cluster's certificate.
 }

@@ -73,6 +73,15 @@ func (s *Monitor) diagnoseMembership(ctx context.Context) (out []*atollv1.Findin
 	if end := me.Expires(); time.Until(end) < month {
 		add("warn", "it should have been renewed by now: look for \"certificate not renewed\" in this server's log", "this server's certificate expires on %s", end.Format(time.DateOnly))
 	}
+	if supplied := s.membership.SuppliedCertificate(); supplied != nil {
+		// Public CAs' certificates last from days to a year, and their clients renew them with a third left.
+		pair, err := supplied.Current()
+		if leaf := pair.Leaf; err != nil {
+			add("warn", "correct the files; until then the previous certificate is used", "this server's tls-cert cannot be reloaded: %v", err)
+		} else if time.Until(leaf.NotAfter) < leaf.NotAfter.Sub(leaf.NotBefore)/6 {
+			add("warn", "renew its files; the server reloads them", "this server's tls-cert expires on %s", leaf.NotAfter.Format(time.DateOnly))
+		}
+	}
 	st := s.cat.State()
 	if all, err := s.membership.Authorities(); err != nil {
 		add("fail", "", "cannot list the CAs: %v", err)

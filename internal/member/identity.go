@@ -56,7 +56,7 @@ func (s *Membership) KeepIdentity(ctx context.Context) {
 				t.Reset(min(every, time.Minute))
 			}
 		}
-		if m := s.home.Identity.Member(); !time.Now().Before(m.Renew()) || !m.Names(s.cfg.requiredNames()) {
+		if m := s.home.Identity.Member(); m.Due(time.Now()) || !m.Names(s.cfg.requiredNames()) {
 			if err := s.renewCertificate(ctx, m); err != nil {
 				soon("certificate not renewed", err)
 			}

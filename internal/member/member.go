@@ -257,7 +257,7 @@ func (h *Home) load(cfg *Config, text []byte) error {
 // renew makes a new certificate when the old one has little time left or does not
 // name the server as it is reached now, and the authority is here.
 func (h *Home) renew(cfg *Config, m *pki.Member) error {
-	if h.Authority() == nil || time.Now().Before(m.Renew()) && m.Names(cfg.names()) {
+	if h.Authority() == nil || !m.Due(time.Now()) && m.Names(cfg.names()) {
 		return nil
 	}
 	fresh, err := h.Authority().IssueMember(pki.Grant{Member: m.ID(), Roles: m.Roles(), Hosts: cfg.names()}, time.Now())

@@ -148,6 +148,9 @@ func (s *Membership) KnownControllers() []string { return s.home.known(&Config{}
 // Certificate returns this server's present certificate.
 func (s *Membership) Certificate() *pki.Member { return s.home.Identity.Member() }
 
+// SuppliedCertificate returns the operator's certificate for clients, or nil.
+func (s *Membership) SuppliedCertificate() *pki.Supplied { return s.home.Identity.Supplied() }
+
 // Etcd returns a client of etcd as this server reaches it now.
 func (s *Membership) Etcd() *kv.Etcd { return s.office.store() }
 

@@ -27,6 +27,9 @@ const (
 	MemberLife = 365 * 24 * time.Hour
 	// MaxMemberLife is the longest that IssueMember and IssueRequest give.
 	MaxMemberLife = 2 * MemberLife
+	// maxValidity is the longest span of a server's certificate that macOS and iOS accept: 825 days,
+	// counting both ends.
+	maxValidity = 824 * 24 * time.Hour
 	// clockSkew is how far in the past certificates begin.
 	clockSkew = 5 * time.Minute
 )
@@ -166,11 +169,16 @@ func (ca *CA) sign(g Grant, pub *ecdsa.PublicKey, now time.Time) ([]byte, error)
 	if end.After(ca.cert.NotAfter) {
 		end = ca.cert.NotAfter
 	}
+	// The certificate begins as early as it may, because the clock may be ahead and be set right later.
+	begin := end.Add(-maxValidity)
+	if begin.Before(ca.cert.NotBefore) {
+		begin = ca.cert.NotBefore
+	}
 	tmpl := &x509.Certificate{
 		SerialNumber: serial(),
 		Subject:      pkix.Name{CommonName: g.Member, Organization: []string{"Atoll"}, OrganizationalUnit: g.Roles},
 		URIs:         []*url.URL{memberURI(ca.cluster, g.Member)},
-		NotBefore:    ca.cert.NotBefore, // not now: the clock may be ahead, and be set right later
+		NotBefore:    begin,
 		NotAfter:     end,
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},

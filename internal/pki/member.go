@@ -66,6 +66,13 @@ func (m *Member) Begins() time.Time { return m.leaf.NotBefore }
 // Renew returns when the certificate should be renewed: when a third of MemberLife is left.
 func (m *Member) Renew() time.Time { return m.leaf.NotAfter.Add(-MemberLife / 3) }
 
+// Due reports whether the certificate should be replaced: near its end, if Apple's systems refuse its span, or if it
+// was issued by a clock that was far ahead. A time before the CA's is wrong, and would only give an expired one.
+func (m *Member) Due(now time.Time) bool {
+	unfit := m.Expires().Sub(m.Begins()) > maxValidity || now.Before(m.Begins())
+	return !now.Before(m.Renew()) || unfit && !now.Before(m.ca.NotBefore)
+}
+
 // Request asks for another certificate for the member's key. Accept makes the
 // renewed member of the answer.
 func (m *Member) Request() (*Request, error) { return requestFor(m.key) }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/textfile"
 )
 
 // Identity is the certificate that a process uses now. Replace puts a renewed
@@ -15,6 +16,7 @@ import (
 // concurrently.
 type Identity struct {
 	member   atomic.Pointer[Member]
+	supplied atomic.Pointer[Supplied]
 	now      func() time.Time
 	visitors visitors
 }
@@ -73,6 +75,7 @@ func (i *Identity) PeerTLS() *tls.Config {
 // certificate must be a member.
 func (i *Identity) OpenTLS() *tls.Config {
 	c := i.base()
+	c.GetCertificate = i.certificateFor
 	c.ClientAuth = tls.VerifyClientCertIfGiven
 	c.VerifyConnection = func(s tls.ConnectionState) error {
 		if len(s.PeerCertificates) == 0 {
@@ -160,8 +163,9 @@ func TrustTLS(caFile string) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	text, _ := textfile.Read(caFile) // loadPool has just read it.
 	return &tls.Config{
-		MinVersion:         tls.VersionTLS12,
+		MinVersion:         MinVersionFor([]byte(text)),
 		InsecureSkipVerify: true, // VerifyConnection verifies instead
 		VerifyConnection: func(s tls.ConnectionState) error {
 			leaf := s.PeerCertificates[0]

@@ -67,9 +67,9 @@ func (ca *CA) IssueUser(name string, life time.Duration, now time.Time) (UserCer
 func (i *Identity) GatewayTLS(own *tls.Config) *tls.Config {
 	c := i.base()
 	c.MinVersion = tls.VersionTLS12
-	c.GetClientCertificate = nil
-	if own != nil && len(own.Certificates) > 0 {
-		c.Certificates, c.GetCertificate = own.Certificates, nil
+	c.GetClientCertificate, c.GetCertificate = nil, i.certificateFor
+	if own != nil && (len(own.Certificates) > 0 || own.GetCertificate != nil) {
+		c.Certificates, c.GetCertificate = own.Certificates, own.GetCertificate
 	}
 	c.ClientAuth = tls.VerifyClientCertIfGiven
 	if own != nil {

@@ -73,6 +73,9 @@ type Config struct {
 	// SharedNames are the host names and addresses of a load balancer in front of the servers.
 	SharedNames []string
 
+	// PublicCert and PublicKey are the files of a certificate for clients that ask for one of its names.
+	PublicCert, PublicKey string
+
 	// MaxConnections limits the clients of NBD, of Redis, and of the API with the gateways on its port.
 	MaxConnections int
 
@@ -183,6 +186,10 @@ func settings() []setting {
 	add("advertise", "", "host name or address at which other servers reach this one (default: that of --listen)", s, g)
 	s, g = strs(func(c *Config) *[]string { return &c.SharedNames })
 	add("shared-name", "", "host name or address of a load balancer in front of the servers; repeatable: the certificate carries all, and printed URLs the first", s, g).list = true
+	s, g = str(func(c *Config) *string { return &c.PublicCert })
+	add("tls-cert", "", "certificate and chain (PEM), such as a public CA's, for clients that connect by one of its names; reloaded when it changes", s, g)
+	s, g = str(func(c *Config) *string { return &c.PublicKey })
+	add("tls-key", "", "its key (PEM)", s, g)
 	s, g = str(func(c *Config) *string { return &c.NBD })
 	add("nbd", "127.0.0.1:10809", "TCP address for NBD, or none", s, g)
 	s, g = str(func(c *Config) *string { return &c.NBDSocket })
@@ -360,7 +367,7 @@ func LoadConfig(fs *pflag.FlagSet, environ []string) (*Config, error) {
 
 // absolute makes paths independent of the working directory.
 func (c *Config) absolute() (err error) {
-	paths := []*string{&c.Data, &c.NBDSocket, &c.TLSCert, &c.TLSKey, &c.TLSCA, &c.EtcdCA, &c.EtcdCert, &c.EtcdKey, &c.EtcdPasswordFile, &c.Key.File, &c.PeerSecretFile}
+	paths := []*string{&c.Data, &c.NBDSocket, &c.PublicCert, &c.PublicKey, &c.TLSCert, &c.TLSKey, &c.TLSCA, &c.EtcdCA, &c.EtcdCert, &c.EtcdKey, &c.EtcdPasswordFile, &c.Key.File, &c.PeerSecretFile}
 	for i := range c.Disks {
 		paths = append(paths, &c.Disks[i])
 	}
@@ -412,6 +419,9 @@ func (c *Config) check() error {
 	}
 	if (c.TLSCert == "") != (c.TLSKey == "") {
 		return fmt.Errorf("--nbd-tls-cert and --nbd-tls-key must be given together: %w", atoll.ErrInvalid)
+	}
+	if (c.PublicCert == "") != (c.PublicKey == "") {
+		return fmt.Errorf("--tls-cert and --tls-key must be given together: %w", atoll.ErrInvalid)
 	}
 	if len(c.Etcd) == 0 && c.EtcdCA+c.EtcdCert+c.EtcdKey+c.EtcdUser+c.EtcdPassword+c.EtcdPasswordFile != "" {
 		return fmt.Errorf("external etcd settings require --etcd: %w", atoll.ErrInvalid)

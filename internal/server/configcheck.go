@@ -112,7 +112,7 @@ func (c *Config) checkFirstStart() error {
 
 func (c *Config) checkCertificates() error {
 	for _, files := range []struct{ key, cert, private, ca string }{
-		{"nbd-tls-cert", c.TLSCert, c.TLSKey, ""}, {"nbd-tls-ca", "", "", c.TLSCA},
+		{"tls-cert", c.PublicCert, c.PublicKey, ""}, {"nbd-tls-cert", c.TLSCert, c.TLSKey, ""}, {"nbd-tls-ca", "", "", c.TLSCA},
 		{"etcd-cert", c.EtcdCert, c.EtcdKey, ""}, {"etcd-ca", "", "", c.EtcdCA},
 	} {
 		if (files.cert == "") != (files.private == "") {

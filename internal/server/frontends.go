@@ -13,6 +13,7 @@ import (
 	redisfront "github.com/atollstore/atoll/internal/frontend/redis"
 	"github.com/atollstore/atoll/internal/health"
 	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/pki"
 )
 
 // newFrontends returns the gateways in the order in which they start. The server keeps a field
@@ -40,6 +41,13 @@ func (s *Server) newFrontends() []frontend.Frontend {
 
 // startFrontends starts the gateways. The HTTP routes that they add are served by serveAPI.
 func (s *Server) startFrontends(ctx, _ context.Context) error {
+	if s.cfg.PublicCert != "" {
+		supplied, err := pki.LoadSupplied(s.cfg.PublicCert, s.cfg.PublicKey, s.log)
+		if err != nil {
+			return err
+		}
+		s.home.Identity.Supply(supplied)
+	}
 	listeners := listen.NewSet(listen.Options{Members: s.members, TLS: s.home.Identity.OpenTLS(), MaxConnections: s.cfg.MaxConnections, Log: s.log})
 	s.onStop(listeners.Close)
 	s.env = &frontend.Env{

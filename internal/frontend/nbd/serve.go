@@ -95,9 +95,16 @@ func (s *Frontend) guardNBD(ctx context.Context, o *nbd.Options) error {
 		}
 	}
 	s.policy = listen.PolicyFor(s.cfg.Login, addrs...)
-	own, err := pki.ServerFiles(s.cfg.TLSCert, s.cfg.TLSKey, s.cfg.TLSCA)
+	own, err := pki.ServerFiles("", "", s.cfg.TLSCA)
 	if err != nil {
 		return err
+	}
+	if s.cfg.TLSCert != "" {
+		supplied, err := pki.LoadSupplied(s.cfg.TLSCert, s.cfg.TLSKey, s.env.Log)
+		if err != nil {
+			return err
+		}
+		own.GetCertificate = supplied.GetCertificate
 	}
 	if s.policy.TLS && !s.policy.Login && (s.cfg.TLSCert == "" || own.ClientCAs == nil) {
 		return fmt.Errorf("nbd is reachable from other machines: nbd-auth = open then requires --nbd-tls-cert, --nbd-tls-key and --nbd-tls-ca: %w", atoll.ErrDenied)
