@@ -16,6 +16,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/attach"
 	"github.com/atollstore/atoll/internal/csi/driver"
 	"github.com/atollstore/atoll/internal/transfer"
 )
@@ -144,12 +145,11 @@ func (s *Service) format(ctx context.Context, v *volume, fsType string) error {
 	if err := s.mark(ctx, v, formattingProperty); err != nil {
 		return err
 	}
-	// 4 KiB units save the server from partial block writes.
-	args := []string{"-q", "-F", "-b", "4096", "-m", "0", v.Device}
+	args := []string{"-q", "-F", "-m", "0", v.Device}
 	if fsType == driver.XFS {
-		args = []string{"-q", "-f", "-s", "size=4096", v.Device}
+		args = []string{"-q", "-f", v.Device}
 	}
-	if err := run(ctx, "mkfs."+fsType, args...); err != nil {
+	if err := run(ctx, "mkfs."+fsType, append(attach.MkfsArgs(ctx, fsType), args...)...); err != nil {
 		return err
 	}
 	if err := syncDevice(v.Device); err != nil {
