@@ -38,6 +38,7 @@ func TestCSINode(t *testing.T) {
 	if !isolated(t) {
 		return
 	}
+	must(t, errors.Join(unix.Mount("run", "/run", "tmpfs", 0, "mode=755"), os.MkdirAll("/run/systemd/system", 0o755))) // The nodes seem to run systemd.
 	s := startServer(t)
 	for _, args := range [][]string{{"kubernetes", "--directory", "kubernetes"}, {"alice"}} {
 		if r := command(t, s.env, "secret\n", atollPath, slices.Concat([]string{"user", "add", "--server", s.socket()}, args)...); r.code != 0 {
@@ -59,6 +60,8 @@ func TestCSINode(t *testing.T) {
 	t.Run("SnapshotHasPageCache", n.snapshotHasPageCache)
 	t.Run("OwnersLast", n.ownersLast)
 	t.Run("ReadOnlyAndFlags", n.readOnlyAndFlags)
+	t.Run("MountsEndBeforeTheNetwork", n.mountsEndBeforeTheNetwork)
+	t.Run("NoexecStateIsRefused", n.noexecStateIsRefused)
 	t.Run("PlainUserCannotMountForANode", n.plainUserCannotMountForANode)
 	t.Run("DeleteAtAnotherServer", n.deleteAtAnotherServer)
 	t.Run("NewPasswordEndsPlugin", n.newPasswordEndsPlugin)
@@ -465,6 +468,35 @@ func (n twoNodes) readOnlyAndFlags(t *testing.T) {
 		if !strings.HasPrefix(m.options, "ro,nosuid,nodev,noexec,noatime") {
 			t.Errorf("%s is mounted with %s", kind, m.options)
 		}
+	}
+}
+
+// findmnt reads the mount table with the library that systemd uses.
+func (n twoNodes) mountsEndBeforeTheNetwork(t *testing.T) {
+	const foreign = "SRC=nas:/a TARGET=/mnt/a ROOT=/ OPTS=_netdev\n"
+	must(t, errors.Join(os.MkdirAll("/run/mount", 0o755), os.WriteFile("/run/mount/utab", []byte(foreign), 0o644)))
+	for _, kind := range []string{"ext4", "shared"} {
+		c := n.a.claim(t, "net-"+kind, kind, 16, "").on(n.a, kind, "_netdev")
+		target := c.use()
+		marked := strings.Fields(command(t, nil, "", "findmnt", "--mtab", "--raw", "-no", "TARGET", "-O", "_netdev").out)
+		if len(marked) != 2 || !slices.Contains(marked, target) {
+			t.Errorf("%s: these mounts have _netdev: %q", kind, marked)
+		}
+		c.remove()
+	}
+	if left, err := os.ReadFile("/run/mount/utab"); string(left) != foreign {
+		t.Errorf("utab has %q (%v)", left, err)
+	}
+}
+
+func (n twoNodes) noexecStateIsRefused(t *testing.T) {
+	dir := tempDir(t)
+	must(t, unix.Mount("var", dir, "tmpfs", unix.MS_NOEXEC, ""))
+	defer unix.Unmount(dir, unix.MNT_DETACH)
+	r := command(t, n.server.env, "", atollPath, "csi", "--endpoint", dir+"/csi.sock", "--node-id", "c", "--state-dir", dir+"/state",
+		"--server", n.a.server, "--user", "kubernetes", "--password-file", n.a.dir+"/password")
+	if r.code != 2 || !strings.Contains(r.err, "noexec") || !strings.Contains(r.err, "driver.stateDir") {
+		t.Errorf("exit code %d: %s", r.code, r.err)
 	}
 }
 

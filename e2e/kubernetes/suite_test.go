@@ -136,6 +136,14 @@ func checkChart(c cluster) {
 	if err != nil || !strings.Contains(manifests, "node {{ $labels.node }} is down") || !strings.Contains(manifests, "kind: PodMonitor") {
 		c.Errorf("no rules or no monitor: %v\n%s", err, manifests)
 	}
+	manifests, err = template("server.nodes={a},driver.stateDir=/opt/atoll-csi")
+	c.check(err)
+	for _, want := range []string{"kind: ResourceQuota", `"type":"spc_t"`, "--state-dir=/opt/atoll-csi\n", `hostPath: {path: "/opt/atoll-csi"`} {
+		if !strings.Contains(manifests, want) {
+			c.Errorf("no %s:\n%s", want, manifests)
+		}
+	}
+	c.run(manifests, "kubectl", "apply", "--dry-run=server", "-f", "-")
 	for values, want := range map[string]string{
 		"server.enabled=true":                                "exactly one of",
 		onClaims + ",server.nodes={a}":                       "exactly one of",

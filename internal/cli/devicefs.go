@@ -39,6 +39,7 @@ func mountOptions(device string, readOnly bool) (options []string, err error) {
 	if _, err := io.ReadFull(f, head); err != nil {
 		return nil, fmt.Errorf("read %s: %w", device, err)
 	}
+	options = []string{"-o", "_netdev"} // At a shutdown, systemd then unmounts it before the network stops.
 	if isXFS(head) {
 		options = append(options, "-o", "nouuid")
 	}

@@ -43,6 +43,8 @@ server:
   updateStrategy: RollingUpdate
   priorityClassName: system-cluster-critical
   tolerations: []
+  # Only with nodes. Kubernetes does not relabel directories of the host, so under SELinux the default type cannot write them.
+  seLinuxOptions: {type: spc_t}
 
 external:
   # The API of a cluster outside, such as https://storage.example.com:7400. Separate several with commas.
@@ -55,6 +57,9 @@ driver:
   # The Secret with that user's "password" and the cluster's "ca.crt". With servers, the chart fills it.
   secret: atoll-driver
   kubeletDir: /var/lib/kubelet
+  # On each node: where the driver keeps the program that serves mounts, so it must not be noexec. Empty: below kubeletDir.
+  # Change it only while no claim is in use.
+  stateDir: ""
   # How long a node must have been disconnected from a volume before another node may take it; at most 1m.
   fenceAfter: 20s
   # kubelet applies a pod's fsGroup to ext4 and XFS, and never walks a shared file system.

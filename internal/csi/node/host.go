@@ -51,6 +51,19 @@ func (s *Service) checkHost() error {
 	return err
 }
 
+// checkExecutable refuses a state directory from which the host would run no helper.
+func (s *Service) checkExecutable() error {
+	var stat unix.Statfs_t
+	if err := s.onHost(func() error { return unix.Statfs(s.o.StateDir, &stat) }); err != nil {
+		return fmt.Errorf("examine the state directory %s: %w", s.o.StateDir, err)
+	}
+	if stat.Flags&unix.ST_NOEXEC != 0 {
+		return api.WithHint(fmt.Errorf("the state directory %s is on a noexec mount: %w", s.o.StateDir, atoll.ErrInvalid),
+			"name one that allows programs to run with --state-dir, or with the chart's driver.stateDir")
+	}
+	return nil
+}
+
 func sameFile(a, b string) bool {
 	first, errA := os.Stat(a)
 	second, errB := os.Stat(b)

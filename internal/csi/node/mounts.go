@@ -94,7 +94,7 @@ func (v *volume) isOn(m *mount) bool {
 func parseFlags(options []string) (flags uintptr, own []string) {
 	const atime = unix.MS_NOATIME | unix.MS_RELATIME | unix.MS_STRICTATIME
 	known := map[string]struct{ set, clear uintptr }{
-		"defaults": {}, "rw": {}, "ro": {set: unix.MS_RDONLY},
+		"defaults": {}, "_netdev": {}, "rw": {}, "ro": {set: unix.MS_RDONLY},
 		"nosuid": {set: unix.MS_NOSUID}, "suid": {clear: unix.MS_NOSUID},
 		"nodev": {set: unix.MS_NODEV}, "dev": {clear: unix.MS_NODEV},
 		"noexec": {set: unix.MS_NOEXEC}, "exec": {clear: unix.MS_NOEXEC},

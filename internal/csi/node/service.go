@@ -76,6 +76,9 @@ func New(o Options) (*Service, error) {
 	if err := s.checkHost(); err != nil {
 		return nil, err
 	}
+	if err := s.checkExecutable(); err != nil {
+		return nil, err
+	}
 	if err := s.install(); err != nil {
 		return nil, fmt.Errorf("prepare the state directory: %w", err)
 	}
@@ -148,6 +151,7 @@ func (s *Service) exclusively(ctx context.Context, id string, work func() error)
 			done <- err
 		}()
 		err = work()
+		s.markNetworkMounts(id)
 	}()
 	select {
 	case err = <-done:

@@ -237,7 +237,7 @@ func (s *Service) attach(ctx context.Context, v *volume) error {
 
 func (s *Service) stageFileSystem(ctx context.Context, v *volume) error {
 	flags := strings.Join(slices.DeleteFunc(slices.Clone(v.Access.Flags), func(option string) bool {
-		return option == "ro" || option == "rw" || option == "defaults"
+		return option == "ro" || option == "rw" || option == "defaults" || option == "_netdev"
 	}), ",")
 	if _, err := fuse.ParseFlags(flags); err != nil {
 		return err

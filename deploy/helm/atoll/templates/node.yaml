@@ -1,6 +1,8 @@
 {{- $d := .Values.driver }}
 {{- $kubelet := clean $d.kubeletDir }}
 {{- $plugin := printf "%s/plugins/csi.atollstore.io" $kubelet }}
+{{- $state := $d.stateDir | default (printf "%s/state" $plugin) | clean }}
+{{- $ownMount := not (hasPrefix (printf "%s/" $kubelet) (printf "%s/" $state)) }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -34,7 +36,7 @@ spec:
             - --endpoint={{ $plugin }}/csi.sock
             - --kubelet-endpoint={{ $plugin }}/csi.sock
             - --registration-dir={{ $kubelet }}/plugins_registry
-            - --state-dir={{ $plugin }}/state
+            - --state-dir={{ $state }}
             - --host-pid=1
             - --node-id=$(NODE_NAME)
             - --directory={{ $d.directory }}
@@ -49,11 +51,18 @@ spec:
           resources: {{ toJson $d.node.resources }}
           volumeMounts:
             - {name: kubelet, mountPath: {{ $kubelet | quote }}, mountPropagation: Bidirectional}
+            {{- if $ownMount }}
+            - {name: state, mountPath: {{ $state | quote }}, mountPropagation: Bidirectional}
+            {{- end }}
             - {name: dev, mountPath: /dev}
             - {name: credential, mountPath: /etc/atoll-driver, readOnly: true}
       volumes:
         - name: kubelet
           hostPath: {path: {{ $kubelet | quote }}, type: Directory}
+        {{- if $ownMount }}
+        - name: state
+          hostPath: {path: {{ $state | quote }}, type: DirectoryOrCreate}
+        {{- end }}
         - name: dev
           hostPath: {path: /dev, type: Directory}
         {{- include "atoll.credentialVolume" . | nindent 8 }}

@@ -83,6 +83,9 @@ spec:
       {{- end }}
       securityContext:
         seccompProfile: {type: RuntimeDefault}
+        {{- if and $s.nodes $s.seLinuxOptions }}
+        seLinuxOptions: {{ toJson $s.seLinuxOptions }}
+        {{- end }}
       {{- if and $s.disks $s.checkDisks }}
       initContainers:
         {{- range $i, $dir := $s.disks }}
