@@ -4,6 +4,7 @@ package node
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // At a shutdown, systemd unmounts before it stops the network only what has the option _netdev. The kernel does not
@@ -39,7 +42,7 @@ func (s *Service) markNetworkMounts(id string) {
 			if _, err := os.Stat("/run/systemd/system"); err != nil {
 				return nil
 			}
-			return updateUtab("/run/mount/utab", id, mounts)
+			return updateUtab(s.life, "/run/mount/utab", id, mounts)
 		})
 	}
 	if err != nil {
@@ -48,7 +51,7 @@ func (s *Service) markNetworkMounts(id string) {
 }
 
 // updateUtab replaces a volume's lines, with libmount's lock and notifications.
-func updateUtab(path, id string, mounts mountTable) error {
+func updateUtab(ctx context.Context, path, id string, mounts mountTable) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
@@ -57,10 +60,10 @@ func updateUtab(path, id string, mounts mountTable) error {
 		return err
 	}
 	defer lock.Close() // Closing also notifies util-linux before 2.40.
-	for limit := time.Now().Add(utabLockTimeout); ; time.Sleep(helperPoll) {
-		if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
-			break
-		} else if time.Now().After(limit) {
+	ctx, cancel := context.WithTimeout(ctx, utabLockTimeout)
+	defer cancel()
+	for unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
+		if err := retry.Sleep(ctx, helperPoll); err != nil {
 			return fmt.Errorf("lock %s: %w", path, err)
 		}
 	}
