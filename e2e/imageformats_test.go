@@ -78,8 +78,9 @@ func (s imageShell) testImport(t *testing.T) {
 	// The suggested command takes an awkward name, and overwrites nothing.
 	s.succeeds(t, `qemu-img convert -O vmdk d.img "./it's: a.vmdk"; gzip -k ./*.vmdk; echo keep > "it's: a.vmdk"`, "")
 	convert := s.run(t, `atoll volume import "it's: a.vmdk.gz" vm`).err
-	insist, convert, _ := strings.Cut(convert, "import the result: ")
-	if !strings.Contains(insist, "--format raw.gz ") {
+	_, convert, _ = strings.Cut(convert, "import the result: ")
+	convert, insist, _ := strings.Cut(convert, "\n")
+	if convert += "\n"; !strings.Contains(insist, "--format raw.gz\n") {
 		t.Errorf("the hint would import compressed bytes: %s", insist)
 	}
 	s.succeeds(t, convert+`cmp ./*.raw d.img; cat "it's: a.vmdk"`, "keep")

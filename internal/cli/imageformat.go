@@ -167,12 +167,12 @@ func conversionHint(foreign *diskimage.ForeignError, path string, isFile bool, v
 	if len(foreign.Layers) > 0 {
 		literal.Compression = foreign.Layers[0]
 	}
-	insist := "--format " + literal.String() + " takes it for a raw disk"
+	insist := "if it is a raw disk that only looks like that, add --format " + literal.String()
 	if foreign.Command == "" {
 		return insist
 	}
 	if strings.HasPrefix(foreign.Command, "atoll ") { // Atoll itself reads pipes and compressed files.
-		return insist + "; you probably want: " + strings.NewReplacer("{file}", shellPath(path), "{name}", shellQuote(volume)).Replace(foreign.Command)
+		return "you probably want: " + strings.NewReplacer("{file}", shellPath(path), "{name}", shellQuote(volume)).Replace(foreign.Command) + "\n    " + insist
 	}
 	advice := "to import the disk in it, run this and import the result"
 	if !isFile {
@@ -190,7 +190,7 @@ func conversionHint(foreign *diskimage.ForeignError, path string, isFile bool, v
 	}
 	steps = append(steps, strings.NewReplacer("{file}", shellPath(path), "{option}", shellPath(strings.ReplaceAll(path, ",", ",,")),
 		"{raw}", shellPath(unusedPath(stem, ".raw"))).Replace(foreign.Command))
-	return insist + "; " + advice + ": " + strings.Join(steps, " && ")
+	return advice + ": " + strings.Join(steps, " && ") + "\n    " + insist
 }
 
 // unusedPath returns stem+ext, with a number between them if that is needed to name no existing

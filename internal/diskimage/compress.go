@@ -2,7 +2,9 @@ package diskimage
 
 import (
 	"bufio"
+	"bytes"
 	"compress/bzip2"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -100,8 +102,12 @@ func (d *decompressor) explain(err error) error {
 	case d.source.err != nil:
 		return d.source.err
 	case errors.Is(err, xz.ErrMemlimit), errors.Is(err, zstd.ErrWindowSizeExceeded), errors.Is(err, zstd.ErrDecoderSizeExceeded):
-		return fmt.Errorf("the %s data are damaged, or need a window of more than %d MiB; pipe them through %[1]s -d: %[3]w",
-			program, maxWindow>>20, atoll.ErrTooLarge)
+		unpack := program + " -dc"
+		if d.compression == Zstd { // zstd has a lower limit itself.
+			unpack += " --long=31"
+		}
+		return fmt.Errorf("the %s data are damaged, or need a window of more than %d MiB; pipe them through %q: %w",
+			program, maxWindow>>20, unpack, atoll.ErrTooLarge)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return damaged(program, "the input ends too soon")
 	}
@@ -124,7 +130,7 @@ func (w *watchedReader) Read(p []byte) (int, error) {
 }
 
 // gzipReader reads the members of a gzip file. Like gzip itself, and unlike the library, it accepts
-// zeros after the last, with which tapes and dd pad a file.
+// zeros after the last, with which tapes and dd pad a file, and OpenWrt's signatures.
 type gzipReader struct {
 	source *bufio.Reader
 	member *gzip.Reader
@@ -158,8 +164,8 @@ func (g *gzipReader) nextMember() error {
 	if err != nil {
 		return err
 	}
-	if next[0] == 0 {
-		return g.skipPadding()
+	if next[0] != gzipMagic[0] {
+		return g.skipTrailer()
 	}
 	switch err = g.member.Reset(g.source); err {
 	case io.EOF:
@@ -172,9 +178,16 @@ func (g *gzipReader) nextMember() error {
 }
 
 // errTrailingData refuses what gzip only warns of: it may be a member with a damaged header.
-var errTrailingData = errors.New("other data follow the compressed data")
+var errTrailingData = errors.New(`other data follow the compressed data; if they are no part of the contents, pipe the file through "gzip -dc"`)
 
-func (g *gzipReader) skipPadding() error {
+// skipTrailer returns io.EOF if the rest of the file is known not to be part of the contents.
+func (g *gzipReader) skipTrailer() error {
+	rest, err := g.source.Peek(bufferSize)
+	if err == io.EOF && isFirmwareTrailer(rest) {
+		return io.EOF
+	} else if err != nil && err != io.EOF {
+		return err
+	}
 	for {
 		if b, err := g.source.ReadByte(); err != nil {
 			return err
@@ -182,4 +195,18 @@ func (g *gzipReader) skipPadding() error {
 			return errTrailingData
 		}
 	}
+}
+
+// isFirmwareTrailer reports whether p is only the metadata and signatures that OpenWrt's fwtool appends, perhaps after
+// zeros. Each of these blocks ends in 16 bytes: a magic, a checksum, a type, and the block's whole size.
+func isFirmwareTrailer(p []byte) bool {
+	const footer = 16
+	for len(p) >= footer && window(p).has(len(p)-footer, "FWx0") {
+		size := int64(binary.BigEndian.Uint32(p[len(p)-4:]))
+		if size < footer || size > int64(len(p)) {
+			return false
+		}
+		p = p[:len(p)-int(size)]
+	}
+	return len(bytes.Trim(p, "\x00")) == 0
 }

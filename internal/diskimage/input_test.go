@@ -375,3 +375,37 @@ func FuzzOpen(f *testing.F) {
 		}
 	})
 }
+
+func TestDataAfterGzip(t *testing.T) {
+	block := func(text string) []byte {
+		return append([]byte(text+"FWx0sum!\x01\x00\x00\x00\x00\x00\x00"), byte(len(text)+16))
+	}
+	info, signature := block("\x00\x00\x00\x00\x00\x00\x00\x00{}\n"), block("# fake certificate")
+	file, want := sample("disk.img.gz"), sampleDisk(t)
+	lostMember := slices.Concat([]byte{0x1e}, file[1:])
+	for name, c := range map[string]struct {
+		after []byte
+		taken bool
+	}{
+		"zeros":                 {make([]byte, 2*bufferSize), true},
+		"a signature":           {signature, true},
+		"metadata, a signature": {slices.Concat(info, signature), true},
+		"a cut signature":       {signature[1:], false},
+		"a damaged member":      {lostMember, false},
+		"a member, a signature": {slices.Concat(lostMember, signature), false},
+	} {
+		for _, piped := range []bool{false, true} {
+			got, _, err := readDisk(t.Context(), slices.Concat(file, c.after), piped, Format{})
+			if c.taken && (err != nil || !bytes.Equal(got, want)) || !c.taken && !errors.Is(err, atoll.ErrInvalid) {
+				t.Errorf("%s: %d bytes, %v", name, len(got), err)
+			}
+		}
+	}
+}
+
+func TestLongWindowHint(t *testing.T) {
+	const frame = zstdMagic + "\x00\xa8\x01\x00\x00" // The window is 2 GiB, and the one block is empty.
+	if _, _, err := readDisk(t.Context(), []byte(frame), true, Format{}); err == nil || !strings.Contains(err.Error(), `"zstd -dc --long=31"`) {
+		t.Error(err)
+	}
+}
