@@ -74,6 +74,7 @@ type Result struct {
 	ExpiredKeys        int64   `json:"expiredKeys,omitempty"`
 	SkippedDatabases   []int64 `json:"skippedDatabases,omitempty"`
 	LostIdempotenceIDs int64   `json:"lostIdempotenceIds,omitempty"`
+	LostModuleRecords  int64   `json:"lostModuleRecords,omitempty"`
 }
 
 type failure struct {

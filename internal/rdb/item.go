@@ -57,6 +57,7 @@ const (
 	Owned                       // ID of a pending entry, Name of its consumer; released ones have none
 	EndGroup                    //
 	Idempotence                 // Number: ids that a stream remembers for XADD IDMP
+	ModuleData                  // Name of a module's type that has stored data outside of keys
 )
 
 // Item is one step of a file or payload. It and its slices are valid only during the call that

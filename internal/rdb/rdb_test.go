@@ -208,11 +208,13 @@ func TestRefusals(t *testing.T) {
 		want   string
 	}{
 		{file("REDIS0009", "\x07\x03doc"+jsonModule), atoll.ErrUnsupported, `offset 23, key "doc": a value of the module type ReJSON-RL`},
-		{file("REDIS0009", "\xf7"+jsonModule), atoll.ErrUnsupported, "offset 19: data of the module type ReJSON-RL"},
+		{file("REDIS0009", "\xf7"+jsonModule+"\x09"), atoll.ErrCorrupt, "module ReJSON-RL have a value of the unknown type 9"},
+		{file("REDIS0015", "\xf2"), atoll.ErrUnsupported, "hash templates"},
+		{file("REDIS0015", "\x1e\x01k"), atoll.ErrUnsupported, `key "k": hash templates`},
 		{file("REDIS0014", "\x1c\x01k"), atoll.ErrUnsupported, `offset 12, key "k": a value of the unknown type 28`},
 		{file("VALKEY080", "\x18\x01k"), atoll.ErrUnsupported, "unknown type 24"},
 		{file("REDIS0011", "\x16\x01k"), atoll.ErrUnsupported, "unknown type 22"},
-		{file("REDIS0015"), atoll.ErrUnsupported, "RDB version 15"},
+		{file("REDIS0016"), atoll.ErrUnsupported, "RDB version 16"},
 		{file("RIFF.WAVE"), atoll.ErrInvalid, "not an RDB file"},
 		{file("REDIS0009", "\x00"+huge), atoll.ErrTooLarge, "announces 1099511627776 bytes"},
 		{file("REDIS0009", "\x00\x01k"+huge), atoll.ErrTooLarge, "announces 1099511627776 bytes"},

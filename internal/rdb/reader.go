@@ -18,7 +18,7 @@ const (
 	headerSize  = 9
 
 	firstWithChecksum = 5
-	newestRedis       = 14
+	newestRedis       = 15
 	valkeyVersion     = 80
 
 	payloadTrailer = 10
@@ -26,6 +26,7 @@ const (
 
 // These opcodes begin the records that are not keys.
 const (
+	opHashTemplate = 0xf2
 	opKeyMetadata  = 0xf3 // Redis uses it for a module's metadata, and Valkey for a slot migration.
 	opSlotSizes    = 0xf4
 	opLibrary      = 0xf5
@@ -197,7 +198,9 @@ func (r *Reader) record() bool {
 		case opFrequency:
 			r.file.byte()
 		case opModuleData:
-			r.unsupported("data of the module type %s", moduleName(r.length()))
+			r.moduleData()
+		case opHashTemplate:
+			r.unsupported(msgTemplates)
 		case opEarlyLibrary:
 			r.unsupported("functions in the format of Redis 7.0's release candidates")
 		case opKeyMetadata:
@@ -221,6 +224,29 @@ func (r *Reader) auxiliary() {
 	}
 	r.value = r.string(r.value)
 	r.streamDatabase, _ = strconv.ParseInt(string(r.value), 10, 64) // The fallback is the default database, 0.
+}
+
+// moduleData skips what a module has stored outside of keys: values that each follow their type, up to a zero.
+func (r *Reader) moduleData() {
+	const end, signed, unsigned, float, double, text = 0, 1, 2, 3, 4, 5
+	name := moduleName(r.length())
+	for r.err == nil {
+		switch kind := r.length(); kind {
+		case end:
+			r.emit(Item{Kind: ModuleData, Name: []byte(name)})
+			return
+		case signed, unsigned:
+			r.length()
+		case float:
+			r.file.uint32()
+		case double:
+			r.file.uint64()
+		case text:
+			r.skipString()
+		default:
+			r.damaged("the data of the module %s have a value of the unknown type %d", name, kind)
+		}
+	}
 }
 
 // StreamDatabase returns which database is selected in the commands that a primary sends after

@@ -38,7 +38,11 @@ const (
 	typeTimedListpack   = 25 // earliest:8 listpack of name, value, expiry or 0
 	typeStream4         = 26
 	typeStream5         = 27
+	typeFirstTemplate   = 29 // Redis 8.10 has four encodings of hashes that share their field names.
+	typeLastTemplate    = 32
 )
+
+const msgTemplates = "hash templates, which Atoll cannot read; copy such hashes with HGETALL and HSET"
 
 // These are the node kinds of typeListListpacks.
 const (
@@ -75,6 +79,8 @@ func (r *Reader) object(encoding byte, expiry int64) {
 	typ := r.typeOf(encoding)
 	if encoding == typeModule || encoding == typeEarlyModule {
 		r.unsupported("a value of the module type %s", moduleName(r.length()))
+	} else if r.version != valkeyVersion && encoding >= typeFirstTemplate && encoding <= typeLastTemplate {
+		r.unsupported(msgTemplates)
 	} else if typ == 0 {
 		r.unsupported("a value of the unknown type %d", encoding)
 	}

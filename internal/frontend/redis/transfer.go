@@ -178,7 +178,7 @@ func (s *Frontend) importFiles(ctx context.Context, local *route.Local, q dbtran
 		err = api.WithHint(err, "--lossy imports the data without it")
 	}
 	return dbtransfer.Result{Database: done.Database, Keys: done.Keys, Libraries: done.Libraries, Commands: done.Commands, ExpiredKeys: done.Expired,
-		SkippedDatabases: done.Skipped, LostIdempotenceIDs: done.IdempotenceIDs}, err
+		SkippedDatabases: done.Skipped, LostIdempotenceIDs: done.IdempotenceIDs, LostModuleRecords: done.ModuleRecords}, err
 }
 
 func exportFile(ctx context.Context, local *route.Local, q dbtransfer.Request, conn *dbtransfer.Conn, nc net.Conn) (dbtransfer.Result, error) {

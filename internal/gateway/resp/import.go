@@ -28,7 +28,7 @@ type ImportOptions struct {
 	Database int64
 	// Overwrite replaces the keys and functions that the database has; without it, it must be empty.
 	Overwrite bool
-	// Lossy accepts what Atoll cannot keep: streams forget the ids of XADD IDMP.
+	// Lossy accepts what Atoll cannot keep: streams forget the ids of XADD IDMP, and modules' data outside of keys are dropped.
 	Lossy bool
 }
 
@@ -44,6 +44,8 @@ type Imported struct {
 	Skipped []int64
 	// IdempotenceIDs counts the IDs that were dropped because of Lossy.
 	IdempotenceIDs int64
+	// ModuleRecords counts the modules' records that were dropped because of Lossy.
+	ModuleRecords int64
 }
 
 // ErrSeveralDatabases refuses files with several databases, when none was chosen.
@@ -205,6 +207,11 @@ func (im *importer) snapshot(ctx context.Context, r *rdb.Reader) error {
 			return nil
 		case rdb.Library:
 			return cmp.Or(im.replay.send([][]byte{[]byte("FUNCTION"), []byte("LOAD"), it.Value}, 0), rdb.Cause(im.replay.drain()))
+		case rdb.ModuleData:
+			if im.done.ModuleRecords++; !im.o.Lossy {
+				return fmt.Errorf("the module %s has data outside of keys, such as settings or indexes: %w", it.Name, ErrLossy)
+			}
+			return nil
 		case rdb.Key:
 			taken, err = im.takes(number)
 		}

@@ -506,3 +506,16 @@ func TestFollowerStopsAtWhatItCannotRun(t *testing.T) {
 	o.Want("OK but the database may be behind its source", "REPLICAOF", "NO", "ONE")
 	o.Want("OK", "SET", "mine", "1")
 }
+
+// Redis Stack writes a record for each of its modules, also if no key uses them.
+func TestImportOfModuleRecords(t *testing.T) {
+	const record = "\xf7\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03" + "\x02\x01" + "\x01\x07" + "\x03four" + "\x04eight..." + "\x05\x02ab" + "\x00"
+	o, file := startOurs(t), []byte("REDIS0015"+record+"\xfe\x00\x00\x01k\x01v"+record+"\xff\x00\x00\x00\x00\x00\x00\x00\x00")
+	if _, err := o.load(resp.ImportOptions{}, file); !errors.Is(err, resp.ErrLossy) || !strings.Contains(err.Error(), "ReJSON-RL") {
+		t.Errorf("without Lossy: %v", err)
+	}
+	if done := o.mustLoad(resp.ImportOptions{Lossy: true}, file); done.Keys != 1 || done.ModuleRecords != 2 {
+		t.Errorf("%+v", done)
+	}
+	o.Want("v", "GET", "k")
+}
