@@ -159,7 +159,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 		c.forward(cmd, a)
 		return
 	}
-	if !c.hasOpen(cmd.flags) && !c.use(cmd.flags, func() { c.resume(cmd, a) }, a) {
+	if !c.hasOpen(cmd.flags) && !c.use(cmd.flagsFor(a), func() { c.resume(cmd, a) }, a) {
 		return
 	}
 	c.db.used = c.l.now

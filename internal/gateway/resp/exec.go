@@ -65,7 +65,7 @@ func (c *conn) plan() (p plan, refusal string) {
 			return nil, "EXECABORT a transaction can log in only with its last command"
 		case q.cmd.flags&(read|write) != 0:
 			x, need := p.part(at), q.cmd.demand(q.a)
-			x.used, x.writes = true, x.writes || q.cmd.flags&write != 0
+			x.used, x.writes = true, x.writes || q.cmd.flagsFor(q.a)&write != 0
 			x.whole = x.whole || need == scripted || need == growsUnsized
 			if name == "flushdb" {
 				x.flushes = true

@@ -247,6 +247,14 @@ func (c *conn) callFunction(tx *db.Tx, a [][]byte) {
 	})
 }
 
+// flagsFor returns the flags of a command, except that the subcommands of FUNCTION that change nothing do not write.
+func (cmd *command) flagsFor(a [][]byte) flags {
+	if cmd.name == "function" && cmd.demand(a) == reads {
+		return cmd.flags&^write | read
+	}
+	return cmd.flags
+}
+
 func (c *conn) function(tx *db.Tx, a [][]byte) {
 	cloneAll(a) // reading the libraries may pause
 	c.runJob(func() { c.manageFunctions(tx, a) }, nil)
