@@ -125,7 +125,8 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 	in := newSessions(o.Backend)
 	mux.HandleFunc("POST "+CodePath, in.serveCode)
 	private.Handle("/", identify(o, in, true, mux))
-	public.Handle("/", identify(o, in, false, http.NewCrossOriginProtection().Handler(mux)))
+	known := identify(o, in, false, http.NewCrossOriginProtection().Handler(mux))
+	public.Handle("/", known)
 	if o.Console != nil {
 		public.Handle("POST "+loginPath, refusePages(http.HandlerFunc(in.serveLogin), true))
 		public.Handle("POST "+logoutPath, refusePages(http.HandlerFunc(in.serveLogout), true))
@@ -135,6 +136,9 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 	for _, m := range o.Mounts {
 		if m.Known != nil {
 			mux.Handle(m.Path, forwarded(m.Known))
+			if len(m.Origins) > 0 {
+				public.Handle(m.Path, admitOrigins(m.Origins, known))
+			}
 		}
 		if m.Unix != nil {
 			private.Handle(m.Path, m.Unix)

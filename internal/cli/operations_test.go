@@ -104,7 +104,7 @@ func TestParseSince(t *testing.T) {
 			t.Errorf("%s: %v %v", text, got, err)
 		}
 	}
-	for _, bad := range []string{"", "yesterday", "-5m", "-3d", "5"} {
+	for _, bad := range []string{"", "someday", "-5m", "-3d", "5"} {
 		if _, err := parseSince(bad, now); err == nil {
 			t.Errorf("%q was taken", bad)
 		}

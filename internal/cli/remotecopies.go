@@ -245,7 +245,7 @@ to resume.`,
 		ValidArgsFunction: a.completeRemote(false),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			q.Remote, q.Copies, q.NewName = args[0], volumeNames(args[1:]), volumeName(q.NewName)
-			if at != "" {
+			if cmd.Flags().Changed("at") {
 				t, err := parseSince(at, time.Now())
 				if err != nil {
 					return err

@@ -32,7 +32,7 @@ func (a *App) trashMove() *cobra.Command {
 		ValidArgsFunction: a.completeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req := &atollv1.MoveToTrashRequest{}
-			if expires != "" {
+			if cmd.Flags().Changed("expires-at") {
 				t, err := ParseExpiry(expires, time.Now())
 				if err != nil {
 					return err
@@ -254,7 +254,7 @@ func (a *App) trashPurge() *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			req := &atollv1.PurgeTrashRequest{All: all, ExpiredBefore: timestamppb.Now()}
-			if before != "" {
+			if cmd.Flags().Changed("expired-before") {
 				t, err := ParseExpiry(before, time.Now())
 				if err != nil {
 					return err

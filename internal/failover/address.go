@@ -31,6 +31,9 @@ func Parse(text string, useTLS bool) (Address, error) {
 		return Address{URL: "http://atoll", Socket: path}, nil
 	}
 	if strings.HasPrefix(text, "http://") || strings.HasPrefix(text, "https://") {
+		if end := strings.IndexAny(text, "?#"); end >= 0 { // The URL of a page of the console has these.
+			text = text[:end]
+		}
 		return Address{URL: strings.TrimRight(text, "/")}, nil
 	}
 	if _, _, err := net.SplitHostPort(text); err != nil || text == "unix:" {

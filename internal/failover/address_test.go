@@ -12,6 +12,8 @@ import (
 func TestParseList(t *testing.T) {
 	for text, want := range map[string]string{
 		"a:1":                        "[http://a:1]",
+		"http://a:7400/#volumes":     "[http://a:7400]",
+		"https://a/atoll/?x=1":       "[https://a/atoll]",
 		"unix:/x,y/api":              "[unix:/x,y/api]",
 		"unix:/x, a:1,https://a:1/":  "[unix:/x https://a:1]",
 		"127.0.0.1:1,http://[::1]:2": "[http://127.0.0.1:1 http://[::1]:2]",

@@ -24,7 +24,7 @@ func Find(ctx context.Context, cat *catalog.Catalog, name string) (catalog.Mediu
 	rec, err := cat.MediumByName(ctx, name)
 	if errors.Is(err, atoll.ErrNotExist) {
 		if e, derr := cat.Entry(ctx, name); derr == nil && e.Dir != nil {
-			return rec, fmt.Errorf("%q is not a volume but a directory: %w", name, atoll.ErrInvalid)
+			return rec, fmt.Errorf("%q is a directory, not a medium: %w", name, atoll.ErrInvalid)
 		}
 	}
 	if errors.Is(err, atoll.ErrNotExist) {

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -75,6 +76,9 @@ type Config struct {
 
 	// PublicCert and PublicKey are the files of a certificate for clients that ask for one of its names.
 	PublicCert, PublicKey string
+
+	// WebDAVOrigins are those of the web pages that may use the file systems over HTTP.
+	WebDAVOrigins []string
 
 	// MaxConnections limits the clients of NBD, of Redis, and of the API with the gateways on its port.
 	MaxConnections int
@@ -282,6 +286,8 @@ func settings() []setting {
 	add("curve-default-limits", "false", "apply Curve's size-based rate limits to volumes that Curve clients create", s, g).boolean = true
 	s, g = strs(func(c *Config) *[]string { return &c.Origins })
 	add("mimei-origins", "", "web origins allowed to call the MiMei API, such as https://app.example:8443, or * for all; repeatable", s, g).list = true
+	s, g = strs(func(c *Config) *[]string { return &c.WebDAVOrigins })
+	add("webdav-origins", "", "web origins whose scripts may use WebDAV and the HTTP API of files (CORS), or * for all; repeatable", s, g).list = true
 	s, g = str(func(c *Config) *string { return &c.LogLevel })
 	add("log-level", "info", "debug, info, warn or error", s, g)
 	s, g = str(func(c *Config) *string { return &c.LogFormat })
@@ -362,7 +368,28 @@ func LoadConfig(fs *pflag.FlagSet, environ []string) (*Config, error) {
 	if err := c.absolute(); err != nil {
 		return nil, err
 	}
+	c.completeAddresses()
 	return c, c.check()
+}
+
+// completeAddresses gives the default port to addresses without one.
+func (c *Config) completeAddresses() {
+	const apiPort = "7400"
+	hostName := regexp.MustCompile(`^[\w.-]*[A-Za-z][\w.-]*$`) // A bare number is a port without a host.
+	complete := func(addr *string, port string) {
+		host := strings.TrimSuffix(strings.TrimPrefix(*addr, "["), "]")
+		if net.ParseIP(host) != nil || host != "none" && hostName.MatchString(host) {
+			*addr = net.JoinHostPort(host, port)
+		}
+	}
+	c.Join = strings.TrimSuffix(strings.TrimPrefix(c.Join, "https://"), "/")
+	complete(&c.Listen, apiPort)
+	complete(&c.Join, apiPort)
+	complete(&c.NBD, "10809")
+	complete(&c.Redis, "6380")
+	for i := range c.Peers {
+		complete(&c.Peers[i], apiPort)
+	}
 }
 
 // absolute makes paths independent of the working directory.
@@ -446,9 +473,11 @@ func (c *Config) check() error {
 	if c.CurveSizes != "curve" && c.CurveSizes != "any" {
 		return c.refuse("curve-sizes", "want curve or any")
 	}
-	for _, o := range c.Origins {
-		if u, err := url.Parse(o); o != "*" && (err != nil || u.Host == "" || o != strings.ToLower(u.Scheme+"://"+u.Host)) {
-			return c.refuse("mimei-origins", "%q: want scheme://host[:port] in lower case, or *", o)
+	for key, origins := range map[string][]string{"mimei-origins": c.Origins, "webdav-origins": c.WebDAVOrigins} {
+		for _, o := range origins {
+			if u, err := url.Parse(o); o != "*" && (err != nil || u.Host == "" || o != strings.ToLower(u.Scheme+"://"+u.Host)) {
+				return c.refuse(key, "%q: want scheme://host[:port] in lower case, or *", o)
+			}
 		}
 	}
 	if new(slog.Level).UnmarshalText([]byte(c.LogLevel)) != nil {

@@ -107,3 +107,13 @@ func TestConfigRoundTrip(t *testing.T) {
 		}
 	}
 }
+
+func TestAddressesGetDefaultPorts(t *testing.T) {
+	c, err := load(t, nil, "--listen", "::1", "--nbd", "localhost", "--redis", "[::1]", "--join", "https://h1.example.com/", "--token", "x")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Join([]string{c.Listen, c.NBD, c.Redis, c.Join}, " "); got != "[::1]:7400 localhost:10809 [::1]:6380 h1.example.com:7400" {
+		t.Error(got)
+	}
+}

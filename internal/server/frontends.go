@@ -27,7 +27,7 @@ func (s *Server) newFrontends() []frontend.Frontend {
 	s.redis = redisfront.New(redisfront.Config{
 		Addr: c.Redis, Optional: c.origins["redis"] == "default", Login: c.RedisAuth == "users", Host: c.redisHost(), Ports: c.RedisPorts,
 	})
-	s.files = filesfront.New(filesfront.Config{Dir: s.home.Path(), Demo: s.opts.Demo, Keys: s.keys, Holder: s.opts.MountHolder})
+	s.files = filesfront.New(filesfront.Config{Dir: s.home.Path(), Demo: s.opts.Demo, Origins: c.WebDAVOrigins, Keys: s.keys, Holder: s.opts.MountHolder})
 	return []frontend.Frontend{
 		s.nbd,
 		s.redis,

@@ -12,7 +12,7 @@ func TestPeerSettings(t *testing.T) {
 	for flags, want := range map[string]string{
 		"--peers a:1":                                                   "requires the setting peer-secret-file",
 		"--peer-secret-file /dev/null":                                  "requires the setting peers",
-		"--peer-secret-file /dev/null --peers a":                        "want host:port",
+		"--peer-secret-file /dev/null --peers 7400":                     "want host:port",
 		"--peer-secret-file /dev/null --peers :1":                       "want host:port",
 		"--peer-secret-file /dev/null --peers a:1,a:1":                  "named twice",
 		"--peer-secret-file /dev/null --peers a:1 --join b:1 --token t": "excludes the setting join",

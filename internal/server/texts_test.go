@@ -37,7 +37,7 @@ func TestTexts(t *testing.T) {
 	_, err = c.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk1"}, Name: "g1"})
 	says(err, atoll.ErrExist, `volume "disk1"`)
 	_, err = c.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk1", "disk1"}})
-	says(err, atoll.ErrInvalid, `volume "disk1" is named twice`)
+	says(err, atoll.ErrInvalid, `"disk1" is named twice`)
 	_, err = c.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk1@nope"})
 	says(err, atoll.ErrInvalid, `not its version "nope"`)
 	_, err = c.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: "disk1@cur"})

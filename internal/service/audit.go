@@ -172,12 +172,15 @@ func describeVersionCall(c api.Call) (spec, text string) {
 // refusalEvents describes a call that was not allowed.
 func (b *Backend) refusalEvents(ctx context.Context, c api.Call) []catalog.Event {
 	e := catalog.Event{Text: c.What, Object: c.Object}
+	if q, ok := c.Request.(*atollv1.SetNodeRequest); ok {
+		e.Object = fmt.Sprintf("node %d", q.Id)
+	}
 	if row, err := b.rpcs.of(c.Request); err == nil && row.medium != "" {
 		if names := row.names(c.Request); len(names) > 0 && names[0] != "" {
 			e = b.mediumEvent(ctx, names[0], strings.Replace(c.What, "volume", "{kind}", 1))
 		}
 	}
-	e.Kind, e.Level, e.Text = "security", "warn", e.Text+" refused: "+c.Err.Error()
+	e.Kind, e.Level, e.Text = "security", "warn", e.Text+" refused: "+strings.TrimSuffix(c.Err.Error(), ": "+atoll.ErrDenied.Error())
 	return []catalog.Event{e}
 }
 

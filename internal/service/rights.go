@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // The API grants these permissions:
@@ -89,7 +90,7 @@ func (r rights) own(ctx context.Context, names ...string) error {
 		case err != nil:
 			return err
 		default:
-			if err := r.mine("volume", name, m.Owner); err != nil {
+			if err := r.mine(naming.KindName(m.Kind), name, m.Owner); err != nil {
 				return err
 			}
 		}
@@ -111,7 +112,7 @@ func (r rights) ownPath(ctx context.Context, path string) error {
 
 func (r rights) ownEntry(e catalog.Entry) error {
 	if e.Medium != nil {
-		return r.mine("volume", e.Path, e.Medium.Owner)
+		return r.mine(naming.KindName(e.Medium.Kind), e.Path, e.Medium.Owner)
 	}
 	return r.mine("directory", e.Path, e.Dir.Owner)
 }

@@ -1,9 +1,11 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -38,6 +40,9 @@ func userMessage(u catalog.User) *atollv1.User {
 // CreateUser implements api.Users.
 func (b *Backend) CreateUser(ctx context.Context, r *atollv1.CreateUserRequest) (*atollv1.User, error) {
 	u := catalog.User{Name: r.Name, Strict: r.Strict, Admin: r.Admin, Directory: r.Directory}
+	if err := checkLoginName(r.Name); err != nil {
+		return nil, err
+	}
 	if r.Strict && r.Password == "" {
 		return nil, api.WithHint(fmt.Errorf("user %q: a strict user without a password could never log in: %w", r.Name, atoll.ErrInvalid), "set a password, or omit strict")
 	}
@@ -59,6 +64,25 @@ func (b *Backend) CreateUser(ctx context.Context, r *atollv1.CreateUserRequest) 
 		return nil, err
 	}
 	return userMessage(u), nil
+}
+
+// checkLoginName refuses a name with which some gateway's clients could not log in. Earlier releases accepted such
+// names, so only new users are checked.
+func checkLoginName(name string) error {
+	why, instead := "", strings.NewReplacer("@", ".", ":", ".").Replace(strings.TrimSpace(name))
+	switch {
+	case strings.Contains(name, "@"):
+		why = `it also names the user's directory, and in a path "@" begins a version`
+	case strings.Contains(name, ":"):
+		why = `in HTTP logins and URLs, ":" ends the name`
+	case name != instead:
+		why = "it begins or ends with a space"
+	case name == "default":
+		why, instead = "Redis clients send it when they have no name", "app"
+	default:
+		return nil
+	}
+	return api.WithHint(fmt.Errorf("%q cannot be a user's name: %s: %w", name, why, atoll.ErrInvalid), fmt.Sprintf("choose another, such as %q", cmp.Or(instead, "app")))
 }
 
 // ListUsers implements api.Users.

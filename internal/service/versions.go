@@ -115,7 +115,7 @@ func (b *Backend) CreateVersion(ctx context.Context, r *atollv1.CreateVersionReq
 			return nil, err
 		}
 		if slices.ContainsFunc(recs[:i], func(m catalog.Medium) bool { return m.ID == recs[i].ID }) {
-			return nil, fmt.Errorf("volume %q is named twice: %w", name, atoll.ErrInvalid)
+			return nil, fmt.Errorf("%q is named twice: %w", name, atoll.ErrInvalid)
 		}
 	}
 	parts, err := b.partition(ctx, recs)

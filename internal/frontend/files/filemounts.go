@@ -94,6 +94,8 @@ func (m *fileMount) finish(keep bool) {
 type Config struct {
 	Dir  string // where the list of mounts is kept
 	Demo bool   // the server never starts again
+	// Origins are those of the web pages that may use the HTTP gateway.
+	Origins []string
 	// Keys are the cluster keys, nil if the server has none.
 	Keys *crypt.Keyring
 	// Holder returns a command that calls fuse.RunHolder. Without it mounts end with the server.
@@ -166,7 +168,7 @@ func (f *Mounts) Start(_ context.Context, env *frontend.Env) error {
 	handler := f.handler()
 	// Windows asks every level of an address whether it is WebDAV, and without the last slash.
 	for _, pattern := range []string{files.Prefix, "OPTIONS /fs", "PROPFIND /fs", "OPTIONS /{$}", "PROPFIND /{$}"} {
-		env.Route(api.Mount{Path: pattern, Known: handler})
+		env.Route(api.Mount{Path: pattern, Known: handler, Origins: f.opts.Origins})
 	}
 	return nil
 }

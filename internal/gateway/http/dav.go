@@ -123,11 +123,13 @@ func (q *request) davPut() error {
 		return q.notAllowed(fs.ErrIsDir)
 	}
 	if text := q.r.Header.Get("X-OC-Mtime"); text != "" { // This is ownCloud's header, which rclone can send.
-		seconds, err := strconv.ParseInt(text, 10, 64)
-		if err != nil {
+		whole, fraction, _ := strings.Cut(text, ".")
+		seconds, err := strconv.ParseInt(whole, 10, 64)
+		part, partErr := time.ParseDuration(strings.TrimRight(whole, "0123456789") + "0." + fraction + "s") // It has the sign of the whole.
+		if err != nil || partErr != nil || strings.Trim(fraction, "0123456789") != "" {
 			return invalid("X-OC-Mtime", text)
 		}
-		q.r.Header.Set(files.HeaderTime, time.Unix(seconds, 0).UTC().Format(time.RFC3339))
+		q.r.Header.Set(files.HeaderTime, time.Unix(seconds, int64(part)).UTC().Format(time.RFC3339Nano))
 		q.w.Header().Set("X-OC-Mtime", "accepted")
 	}
 	return q.put()

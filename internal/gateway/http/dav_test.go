@@ -242,6 +242,11 @@ func likeWindows(c davClient, direct *fs.Client) {
 	if a, err := direct.Walk(fs.Root, "windows/g"); err != nil || a.Mtime != 1e9*int64(time.Second) {
 		c.Errorf("X-OC-Mtime gave the time %d, %v", a.Mtime, err)
 	}
+	c.do(204, "PUT", "now/windows/g", "", "X-OC-Mtime", "1000000000.25")
+	if a, err := direct.Walk(fs.Root, "windows/g"); err != nil || a.Mtime != 1e18+25e7 {
+		c.Errorf("a fractional X-OC-Mtime gave the time %d, %v", a.Mtime, err)
+	}
+	c.do(400, "PUT", "now/windows/g", "", "X-OC-Mtime", "1.5m3")
 }
 
 func davReplace(c davClient, direct *fs.Client) {

@@ -122,7 +122,7 @@ func (g *Gateway) serve(w nethttp.ResponseWriter, r *nethttp.Request) error {
 		return err
 	}
 	at := found.source
-	dav := wantsWebDAV(r, at) || r.Method == "PROPFIND"
+	dav := wantsWebDAV(r, at) || r.Method == "PROPFIND" || r.Method == "MKCOL" && at.path == "" && !strings.Contains(r.URL.Path, ":")
 	top := len(r.URL.Path) <= len(files.Prefix) // Windows also asks for "/fs" and "/"
 	switch {
 	case r.Method == nethttp.MethodOptions && (top || at.err == nil):
