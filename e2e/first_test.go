@@ -39,7 +39,7 @@ func TestFirstSteps(t *testing.T) {
 		t.Errorf("volumes: %+v", list)
 	}
 	run(t, "qemu-io", "-f", "raw", "-c", "write -P 7 0 8M", s.uri("disk1"))
-	if out := s.atoll("volume", "info", "disk1"); !strings.Contains(out, "size         1 GiB") || !strings.Contains(out, "mapped       8 MiB") {
+	if out := s.atoll("volume", "info", "disk1"); !strings.Contains(out, "size         1 GiB") || !strings.Contains(out, "used         8 MiB") {
 		t.Errorf("info:\n%s", out)
 	}
 	if out := s.atoll("volume", "ls"); !strings.Contains(out, "disk1  1 GiB") {
@@ -308,7 +308,7 @@ func TestBadServers(t *testing.T) {
 	refused("NBD for all without TLS", 5, []string{"0.0.0.0:1", "--nbd-tls-cert"}, "--data", fresh(), "--listen", addr, "--nbd", "0.0.0.0:1", "--nbd-auth", "open")
 	refused("API for all", 2, []string{"0.0.0.0:7400", "--advertise"}, "--data", fresh(), "--listen", "0.0.0.0:7400")
 	refused("half a key pair", 2, []string{"--nbd-tls-key"}, "--data", fresh(), "--nbd-tls-cert", "x.pem")
-	refused("no port", 2, []string{"host:port"}, "--data", fresh(), "--listen", "localhost")
+	refused("no host", 2, []string{"host:port"}, "--data", fresh(), "--listen", "7400")
 	refused("unknown role", 2, []string{`"nod"`, "controller, node or gateway"}, "--data", fresh(), "--roles", "nod")
 	refused("unknown flag", 2, []string{"--dta"}, "--dta", fresh())
 	refused("unknown log level", 2, []string{"loud", "debug, info, warn or error"}, "--data", fresh(), "--log-level", "loud")

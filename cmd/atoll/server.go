@@ -58,6 +58,11 @@ running server.`,
 				}
 				return cfg.CheckStart()
 			}
+			greets := watchedByPerson(cfg)
+			if greets {
+				cfg.LogLevel = "warn"
+				fmt.Printf("  starting with the data in %s\n", cfg.Data)
+			}
 			log, err := newLogger(cfg.LogLevel, cfg.LogFormat)
 			if err != nil {
 				return err
@@ -74,6 +79,9 @@ running server.`,
 				return err
 			}
 			notify(log, daemon.SdNotifyReady)
+			if greets {
+				greet(cmd.Context(), os.Stdout, srv)
+			}
 			select {
 			case <-cmd.Context().Done():
 				log.Info("stop requested")

@@ -49,7 +49,7 @@ long as the clone needs it.
 				return a.Show(v, func() {
 					fmt.Fprintf(a.Out, "%s: clone of %s", v.Name, parentOf(v, s.String()))
 					if v.SizeBytes > 0 {
-						fmt.Fprintf(a.Out, ", %s%s", a.Size(v.SizeBytes), address(v))
+						fmt.Fprintf(a.Out, ", %s%s", a.Size(v.SizeBytes), a.address(v))
 					}
 					fmt.Fprintln(a.Out)
 				})
@@ -128,7 +128,7 @@ parents, and parents can be deleted.`,
 				if !background {
 					p := a.NewProgress(name, task.Total)
 					task, err = WaitTask(ctx, c, task, p.Add)
-					p.Done()
+					p.End(err)
 					if err != nil {
 						return err
 					}
@@ -282,7 +282,7 @@ all versions. For an instant copy-on-write copy, use "volume clone".`,
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				p := a.NewProgress(s.Name, 0)
 				res, err := CopyImage(ctx, c, s, &req, CopyOptions{history, t, p.Reach})
-				p.Done()
+				p.End(err)
 				if err != nil {
 					return a.DidYouMean(ctx, c, s.String(), err)
 				}
@@ -291,7 +291,7 @@ all versions. For an instant copy-on-write copy, use "volume clone".`,
 					return err
 				}
 				return a.Show(v, func() {
-					fmt.Fprintf(a.Out, "%s: %s copied, %s of data%s%s\n", v.Name, a.Size(res.Bytes), a.Size(res.Data), withVersions(res.Versions), address(v))
+					fmt.Fprintf(a.Out, "%s: %s copied, %s of data%s%s\n", v.Name, a.Size(res.Bytes), a.Size(res.Data), withVersions(res.Versions), a.address(v))
 				})
 			})
 		},

@@ -258,7 +258,7 @@ func (a *App) importImage(cmd *cobra.Command, src Source, o *ImportOptions, t Tr
 		m := &Image{C: c, Name: o.Req.Name, Conns: t.Conns}
 		res, err := transfer.ImportImage(ctx, &Maker{m, &o.Req}, src.Reader, transfer.ImportOptions{
 			Concurrency: t.Concurrency, Progress: src.reach(p), InputSize: max(src.Size, 0), Verify: src.finish, Override: o.Layout})
-		p.Done()
+		p.End(err)
 		if err != nil {
 			return err
 		}
@@ -267,7 +267,7 @@ func (a *App) importImage(cmd *cobra.Command, src Source, o *ImportOptions, t Tr
 			return err
 		}
 		return a.Show(v, func() {
-			fmt.Fprintf(a.Out, "%s: %s imported%s%s\n", v.Name, a.Size(v.SizeBytes), withVersions(res.Versions), address(v))
+			fmt.Fprintf(a.Out, "%s: %s imported%s%s\n", v.Name, a.Size(v.SizeBytes), withVersions(res.Versions), a.address(v))
 		})
 	})
 }

@@ -75,7 +75,7 @@ with gzip, xz, zstd or bzip2.`,
 	}
 	cmd.Flags().Int64Var(&q.Number, "db", 0, "number of the Redis database to import (default: the only one that has data)")
 	cmd.Flags().BoolVar(&q.Overwrite, "overwrite", false, "replace the keys and functions of a database that is not empty")
-	cmd.Flags().BoolVar(&q.Lossy, "lossy", false, "import streams without their XADD IDMP ids")
+	cmd.Flags().BoolVar(&q.Lossy, "lossy", false, "leave out streams' XADD IDMP ids, and modules' data outside of keys")
 	return cmd
 }
 
@@ -200,13 +200,13 @@ func switchTransfer(ctx context.Context, c *api.Client, q dbtransfer.Request, pr
 
 // sendFiles sends the files of an import, and listens meanwhile for an early refusal. Once all is
 // sent, an interruption comes too late, and it waits for the outcome.
-func (a *App) sendFiles(ctx context.Context, conn transferConn, sources []Source, res *dbTransferResult) error {
+func (a *App) sendFiles(ctx context.Context, conn transferConn, sources []Source, res *dbTransferResult) (failure error) {
 	var total int64
 	for _, src := range sources {
 		total += max(src.Size, 0)
 	}
 	p := a.NewProgress(sources[0].name, total)
-	defer p.Done()
+	defer func() { p.End(failure) }()
 	var refused error
 	var listener sync.WaitGroup
 	listener.Go(func() {
@@ -332,6 +332,9 @@ func (a *App) showDBTransfer(res dbTransferResult, verb string) error {
 	}
 	for _, n := range res.SkippedDatabases {
 		fmt.Fprintf(a.Out, "left out: database %d; import it with --db %[1]d\n", n)
+	}
+	if res.LostModuleRecords > 0 {
+		fmt.Fprintf(a.Out, "left out: %s of modules' data\n", count(int(res.LostModuleRecords), "record"))
 	}
 	if res.LostIdempotenceIDs > 0 {
 		fmt.Fprintf(a.Out, "left out: %s of XADD IDMP\n", count(int(res.LostIdempotenceIDs), "id"))

@@ -281,7 +281,7 @@ command fails. Retry when the volume is idle.`,
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				p := a.NewProgress(name, 0)
 				freed, err := Sparsify(ctx, &Image{C: c, Name: name, Conns: t.Conns}, p.Reach)
-				p.Done()
+				p.End(err)
 				if errors.Is(err, atoll.ErrConflict) {
 					err = api.WithHint(err, "the volume was written meanwhile; retry when it is idle")
 				}

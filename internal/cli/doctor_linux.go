@@ -2,12 +2,17 @@ package cli
 
 import (
 	"fmt"
+	"os"
+	"os/exec"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // machineFindings checks the machine and the disk that holds dir.
@@ -15,9 +20,23 @@ func machineFindings(dir string) []*atollv1.Finding {
 	return append([]*atollv1.Finding{fsyncFinding(dir), spaceFinding(dir)}, hostFindings()...)
 }
 
-// hostFindings checks the open files limit, the clock and block device support.
+// hostFindings checks the open files limit, the clock, and the support for mounts and block devices.
 func hostFindings() []*atollv1.Finding {
-	return []*atollv1.Finding{filesFinding(), clockFinding(), attachFinding()}
+	return []*atollv1.Finding{filesFinding(), clockFinding(), mountFinding(host.FUSEDevice), attachFinding()}
+}
+
+// mountFinding tells whether this user can mount file systems.
+func mountFinding(device string) *atollv1.Finding {
+	if err := host.ExplainFUSE(device); err != nil {
+		cause, fix, _ := strings.Cut(strings.TrimSuffix(err.Error(), ": "+atoll.ErrUnsupported.Error()), "; ")
+		return &atollv1.Finding{Level: "warn", What: "mount: " + cause, Fix: fix + `; "atoll cp" and WebDAV need no mount`}
+	}
+	_, errNew := exec.LookPath("fusermount3")
+	_, errOld := exec.LookPath("fusermount")
+	if os.Getuid() != 0 && errNew != nil && errOld != nil {
+		return &atollv1.Finding{Level: "warn", What: "mount: users other than root need fusermount3", Fix: "install the package fuse3"}
+	}
+	return &atollv1.Finding{Level: "ok", What: "mount: FUSE"}
 }
 
 func spaceFinding(dir string) *atollv1.Finding {

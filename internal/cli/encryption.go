@@ -188,7 +188,7 @@ command again to remove it. An interrupted run continues where it stopped.`,
 				}
 				p := a.NewProgress(name, r.Total)
 				_, err = WaitTask(ctx, c, r, p.Add)
-				p.Done()
+				p.End(err)
 				if err != nil {
 					return err
 				}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -75,7 +76,7 @@ func (a *App) events(ctx context.Context, c *api.Client, r *atollv1.ListEventsRe
 		case a.Output != "table":
 			err = client.JSONLines(&a.App, []*atollv1.Event{e})
 		default:
-			_, err = fmt.Fprintln(a.Out, eventLine(e))
+			err = a.printEvent(e)
 		}
 		if err != nil {
 			return err
@@ -93,12 +94,24 @@ func (a *App) events(ctx context.Context, c *api.Client, r *atollv1.ListEventsRe
 	return nil
 }
 
+// printEvent continues a long event below its text, if the terminal is too narrow.
+func (a *App) printEvent(e *atollv1.Event) error {
+	const indent = len(time.DateTime + "  error  ")
+	line := eventLine(e)
+	if client.TerminalWidth(a.Out) > 0 {
+		a.Line(line[:indent], line[indent:])
+		return nil
+	}
+	_, err := fmt.Fprintln(a.Out, line)
+	return err
+}
+
 // eventLine is an event for people: "12:03:44  warn  node 3 is down".
 func eventLine(e *atollv1.Event) string {
 	parts := []string{e.Time.AsTime().Local().Format(time.DateTime), fmt.Sprintf("%-5s", e.Level)}
 	text := e.Text
 	switch {
-	case e.Object == "":
+	case e.Object == "", e.Kind == "security" && strings.Contains(text, strconv.Quote(e.Object)):
 	case e.Kind == "call" || e.Kind == "security" || e.Kind == "controller":
 		text += ": " + e.Object
 	case e.MediumKind != "":

@@ -305,7 +305,7 @@ compressed with gzip, xz, zstd or bzip2.`,
 				m := &Image{C: c, Name: name, Conns: t.Conns}
 				res, err := transfer.ImportDiff(ctx, Target{m}, src.Reader, transfer.ImportOptions{
 					Concurrency: t.Concurrency, Progress: src.reach(p), InputSize: max(src.Size, 0), Verify: src.finish, Force: force})
-				p.Done()
+				p.End(err)
 				if err != nil {
 					return a.DidYouMean(ctx, c, name, err)
 				}

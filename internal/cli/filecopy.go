@@ -76,7 +76,7 @@ func (a *App) copyFiles(cmd *cobra.Command, from []string, to string, o files.Co
 	dst, remote := parseFileSpec(to)
 	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
 		p := a.NewProgress("cp", 0)
-		defer p.Done()
+		defer func() { p.End(err) }()
 		o.Begin = func(_ string, size int64) { p.Total.Add(size) }
 		o.Add = p.Add
 		var warning sync.Mutex
@@ -102,6 +102,7 @@ func (a *App) copyFiles(cmd *cobra.Command, from []string, to string, o files.Co
 				return err
 			}
 		}
+		p.Done()
 		if to == "-" {
 			return nil
 		}

@@ -86,9 +86,9 @@ func (s Source) reach(p *client.Progress) func(done, total int64) {
 }
 
 // copyDisk writes the disk in src to a volume, with progress.
-func (a *App) copyDisk(ctx context.Context, d transfer.Disk, src Source, o transfer.Options) (transfer.Result, error) {
+func (a *App) copyDisk(ctx context.Context, d transfer.Disk, src Source, o transfer.Options) (_ transfer.Result, err error) {
 	p := a.NewProgress(src.name, max(src.Size, 0))
-	defer p.Done()
+	defer func() { p.End(err) }()
 	if o.Progress = p.Add; src.compressedFile() {
 		o.Progress = func(int64) { p.Reach(src.input.Consumed(), src.fileSize) }
 	}
@@ -187,7 +187,7 @@ func (a *App) importSource(cmd *cobra.Command, src Source, o *ImportOptions, t T
 		a.Hint("the image is smaller than %s: its last %s keep their old contents", v.Name, a.Size(rest))
 	}
 	return a.Show(v, func() {
-		fmt.Fprintf(a.Out, "%s: %s imported%s, %s of data%s\n", v.Name, a.Size(res.Bytes), src.origin(), a.Size(res.Data), address(v))
+		fmt.Fprintf(a.Out, "%s: %s imported%s, %s of data%s\n", v.Name, a.Size(res.Bytes), src.origin(), a.Size(res.Data), a.address(v))
 	})
 }
 

@@ -61,7 +61,8 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	a.Wrapped("usable     ", fmt.Sprintf("%s free of %s%s", a.Size(s.UsableFreeBytes), a.Size(s.UsableTotalBytes), copiesOf(s)))
 	if taken := s.RawUsedBytes + s.RawReservedBytes + s.RawReclaimableBytes; taken > 0 {
 		fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.Size(s.RawTotalBytes-taken), a.Size(s.RawTotalBytes))
-		fmt.Fprintf(a.Out, "           %s used, %s reserved, %s reclaimable\n", a.Size(s.RawUsedBytes), a.Size(s.RawReservedBytes), a.Size(s.RawReclaimableBytes))
+		fmt.Fprintf(a.Out, "           %s used, including other files on the same disks\n", a.Size(s.RawUsedBytes))
+		fmt.Fprintf(a.Out, "           %s reserved, %s reclaimable\n", a.Size(s.RawReservedBytes), a.Size(s.RawReclaimableBytes))
 	} else { // an older server does not tell these apart
 		fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.Size(s.RawFreeBytes), a.Size(s.RawTotalBytes))
 	}
@@ -89,6 +90,9 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 		fmt.Fprintf(a.Out, "server     %s, pid %d, up %s, %s%s\n", p.Host, p.Pid, client.Ago(p.Started.AsTime()), strings.Join(p.Roles, "+"), mark)
 		if p.Nbd != "" {
 			fmt.Fprintf(a.Out, "           api %s   nbd %s\n", p.Api, p.Nbd)
+		}
+		if p.Redis != "" {
+			fmt.Fprintf(a.Out, "           redis %s\n", p.Redis)
 		}
 		if p.Media > 0 {
 			fmt.Fprintf(a.Out, "           primary of %s, about %s/s\n", plural(int(p.Media), "open medium", "open media"), count(int(p.Work), "request"))
@@ -234,9 +238,9 @@ func (a *App) printNodes(nodes []*atollv1.Node) {
 			rows[i] = append(rows[i][:7:7], a.movesText(n), where)
 		}
 	}
-	headers := []string{">ID", "STATE", ">FREE", ">USED", ">SEGMENTS", ">P99", ">ERRORS", "WHERE"}
+	headers := []string{">ID", "STATE", ">FREE", ">USED", ">SEGMENTS", ">P99", ">ERRORS", "<WHERE"}
 	if moving {
-		headers = append(headers[:7:7], "REPAIR", "WHERE")
+		headers = append(headers[:7:7], "REPAIR", "<WHERE")
 	}
 	a.Table(headers, rows)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -135,7 +136,15 @@ func (a *App) printTree(path string, recursive bool, all []*atollv1.Entry) {
 		}
 		rows = append(rows, []string{e.Kind, owner, size, used, versions, shortTime(e.Created.AsTime()), use, name})
 	}
-	a.Table([]string{"KIND", "OWNER", ">SIZE", ">USED", ">VERSIONS", "CREATED", "USE", "NAME"}, rows)
+	const state = 6
+	headers := []string{"KIND", "OWNER", ">SIZE", ">USED", ">VERSIONS", "CREATED", "STATE", "NAME"}
+	if !slices.ContainsFunc(rows, func(row []string) bool { return row[state] != "" }) {
+		headers = slices.Delete(headers, state, state+1)
+		for i := range rows {
+			rows[i] = slices.Delete(rows[i], state, state+1)
+		}
+	}
+	a.Table(headers, rows)
 }
 
 func (a *App) treeMake() *cobra.Command {

@@ -54,7 +54,7 @@ contents (fsck) before you use it.`,
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func() { fmt.Fprintf(a.Out, "%s is open again%s\n", r.Name, address(r)) })
+				return a.Show(r, func() { fmt.Fprintf(a.Out, "%s is open again%s\n", r.Name, a.address(r)) })
 			})
 		},
 	}
@@ -97,7 +97,7 @@ func (a *App) volumeCreate() *cobra.Command {
 				}
 				v := r
 				return a.Show(v, func() {
-					fmt.Fprintf(a.Out, "%s: %s, thin, %s%s\n", v.Name, a.Size(v.SizeBytes), redundancy(v), address(v))
+					fmt.Fprintf(a.Out, "%s: %s, thin, %s%s\n", v.Name, a.Size(v.SizeBytes), redundancy(v), a.address(v))
 				})
 			})
 		},
@@ -457,10 +457,13 @@ func first(s []string) string {
 }
 
 // address is a volume's best address at the end of a line, for shells.
-func address(v *atollv1.Volume) string {
+func (a *App) address(v *atollv1.Volume) string {
 	urls := printedURLs(v)
 	if len(urls) == 0 {
 		return ""
+	}
+	if client.IsTerminal(a.Out) { // Together they would rarely fit into a line.
+		return "\n  " + shellQuote(urls[0])
 	}
 	return "   " + shellQuote(urls[0])
 }

@@ -83,9 +83,9 @@ func (a *App) printVolumes(all []*atollv1.Volume, long bool, kept []*atollv1.Kep
 		}
 		rows = append(rows, row)
 	}
-	headers := []string{"NAME", ">SIZE", ">MAPPED", ">VERSIONS", ">CONNS", "SERVER", ">AGE"}
+	headers := []string{"NAME", ">SIZE", ">USED", ">VERSIONS", ">CONNS", "SERVER", ">AGE"}
 	if long {
-		headers = []string{"NAME", ">SIZE", ">MAPPED", ">VERSIONS", ">COPIES", "OWNER", "SCHEDULE", "PARENT"}
+		headers = []string{"NAME", ">SIZE", ">USED", ">VERSIONS", ">COPIES", "OWNER", "SCHEDULE", "PARENT"}
 	}
 	a.Table(headers, rows)
 	if len(rows) == 0 {
@@ -152,7 +152,7 @@ func (a *App) volumeInfo() *cobra.Command {
 
 // line prints one property of a thing.
 func (a *App) line(key, format string, args ...any) {
-	fmt.Fprintf(a.Out, "%-12s %s\n", key, client.Printable(fmt.Sprintf(format, args...)))
+	a.Line(fmt.Sprintf("%-12s ", key), client.Printable(fmt.Sprintf(format, args...)))
 }
 
 func (a *App) printVolume(v *atollv1.Volume) {
@@ -256,11 +256,11 @@ func (a *App) printState(v *atollv1.Volume) {
 			a.line("state", "idle")
 		}
 		mapped, _ := a.figures(v.MappedBytes, v.Versions)
-		a.line("mapped", "%s", mapped)
+		a.line("used", "%s", mapped)
 		return
 	}
 	a.line("state", "open, epoch %d, %s", v.Epoch, count(int(v.Connections), "connection"))
-	a.line("mapped", "%s", a.Size(v.GetMappedBytes()))
+	a.line("used", "%s", a.Size(v.GetMappedBytes()))
 	live := ""
 	if v.GetLiveBytes() > 0 {
 		live = a.Size(v.GetLiveBytes()) + " of it live at the last checkpoint, "

@@ -113,6 +113,12 @@ func TestProgress(t *testing.T) {
 		t.Errorf("progress: %q", text)
 	}
 	b.Reset()
+	p = app.NewProgress("refused", 0)
+	p.Reach(1, 1)
+	p.End(errors.New("that name is taken"))
+	if p.Done(); b.Len() != 0 {
+		t.Errorf("a failure looks complete: %q", b.String())
+	}
 	app.noProgress = true
 	p = app.NewProgress("quiet", 1)
 	p.Add(1)

@@ -31,6 +31,9 @@ func withoutKind(line string, err error) string {
 			continue
 		}
 		repeated := strings.HasSuffix(rest, ": "+kind.Error()) || kind == atoll.ErrNotExist && strings.HasSuffix(rest, syscall.ENOENT.Error())
+		if repeated && slices.Contains(generic, kind) {
+			return withoutKind(rest, err)
+		}
 		if repeated || slices.Contains(generic, kind) && givesCause(rest, kind) {
 			return rest
 		}
@@ -45,6 +48,6 @@ func givesCause(text string, kind error) bool {
 	if kind == atoll.ErrInvalid && strings.Contains(text, ": ") {
 		return true
 	}
-	verbs := strings.Fields("is are was were has have want need needs require requires must cannot would no not")
+	verbs := strings.Fields("is are was were has have want need needs require requires must cannot would no not denied")
 	return slices.ContainsFunc(strings.Fields(text), func(word string) bool { return slices.Contains(verbs, word) })
 }

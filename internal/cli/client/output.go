@@ -18,6 +18,7 @@ import (
 
 // Table prints rows under headers, in columns two spaces apart. Columns whose
 // header begins with ">" are right-aligned.
+// On a narrow terminal, a last column whose header begins with "<" loses the start of its cells.
 func (a *App) Table(headers []string, rows [][]string) {
 	width := make([]int, len(headers))
 	right := make([]bool, len(headers))
@@ -29,10 +30,18 @@ func (a *App) Table(headers []string, rows [][]string) {
 			width[i] = max(width[i], Width(Printable(r[i])))
 		}
 	}
+	last, room := len(headers)-1, TerminalWidth(a.Out)
+	var shorten bool
+	headers[last], shorten = strings.CutPrefix(headers[last], "<")
+	for _, w := range width[:last] {
+		room -= w + 2
+	}
 	line := func(cells []string) {
 		var b strings.Builder
 		for i, c := range cells {
-			c = Printable(c)
+			if c = Printable(c); i == last && shorten && room >= minShortened {
+				c = clipStart(c, room)
+			}
 			pad := strings.Repeat(" ", width[i]-Width(c))
 			if right[i] {
 				b.WriteString(pad + c)

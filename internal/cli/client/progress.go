@@ -22,6 +22,7 @@ type Progress struct {
 	done  atomic.Int64
 	stop  chan struct{}
 	wg    sync.WaitGroup
+	ended bool
 }
 
 // NewProgress starts showing progress of a task of total bytes (0 = unknown).
@@ -60,17 +61,22 @@ func (p *Progress) Reach(done, total int64) {
 	p.done.Store(done)
 }
 
-// Done ends the display, leaving a last line. Call it once.
-func (p *Progress) Done() {
-	if p.off {
+// Done ends the display, leaving a last line. Further calls do nothing.
+func (p *Progress) Done() { p.End(nil) }
+
+// End is Done for a task that may have failed. A failed task leaves no line that looks complete.
+func (p *Progress) End(err error) {
+	if p.off || p.ended {
 		return
 	}
+	p.ended = true
 	close(p.stop)
 	p.wg.Wait()
-	if p.done.Load() == 0 {
-		return // it failed before it began, or there was nothing to do
+	if done := p.done.Load(); done > 0 && (err == nil || done < p.Total.Load()) {
+		p.draw(true)
+	} else if p.tty {
+		fmt.Fprint(p.w, "\r\033[K")
 	}
-	p.draw(true)
 }
 
 // draw prints the state of things.
@@ -85,22 +91,27 @@ func (p *Progress) draw(last bool) {
 		left := time.Duration(float64(total-done) / float64(rate) * float64(time.Second))
 		tail += fmt.Sprintf("  %s left", left.Round(time.Second))
 	}
-	name := p.name
-	if len(name) > 20 {
-		name = name[:19] + "…"
-	}
-	part := 1.0
+	name := Clip(p.name, 20)
+	part, percent := 0.0, "    " // The total may be unknown until the end.
 	if total > 0 {
 		part = min(1, float64(done)/float64(total))
+	} else if last {
+		part = 1
+	}
+	if total > 0 || last {
+		percent = fmt.Sprintf("%3.0f%%", part*100)
 	}
 	if !p.tty {
-		fmt.Fprintf(p.w, "%s: %3.0f%% %s\n", name, part*100, strings.Join(strings.Fields(tail), " "))
+		fmt.Fprintf(p.w, "%s: %s %s\n", name, percent, strings.Join(strings.Fields(tail), " "))
 		return
 	}
 	const width = 20
 	full := int(part * width)
-	bar := strings.Repeat("█", full) + strings.Repeat("░", width-full)
-	fmt.Fprintf(p.w, "\r\033[K%-10s %s %3.0f%% %s", name, bar, part*100, tail)
+	line := fmt.Sprintf("%-10s %s %s %s", name, strings.Repeat("█", full)+strings.Repeat("░", width-full), percent, tail)
+	if columns := TerminalWidth(p.w); columns > 0 { // A line that wraps could not be replaced.
+		line = Clip(line, columns-1)
+	}
+	fmt.Fprint(p.w, "\r\033[K", line)
 	if last {
 		fmt.Fprintln(p.w)
 	}

@@ -66,3 +66,19 @@ func Fit(text string, columns int) string {
 	text = Clip(text, columns)
 	return text + strings.Repeat(" ", max(0, columns-Width(text)))
 }
+
+// minShortened is the fewest columns to which a table shortens a cell.
+const minShortened = 12
+
+// clipStart shortens printable text to at most the given number of columns, and keeps its end.
+func clipStart(text string, columns int) string {
+	if Width(text) <= columns {
+		return text
+	}
+	for i := range text {
+		if Width(text[i:]) < columns {
+			return "…" + text[i:]
+		}
+	}
+	return "…"
+}

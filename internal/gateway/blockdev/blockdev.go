@@ -11,6 +11,7 @@
 package blockdev
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // Device is the volume behind the block device. Its methods are called
@@ -65,7 +67,7 @@ func Attach(dev Device, dir string, sectorBytes int, readOnly bool) (*Attached, 
 		},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("mount fuse on %s: %v: %w", dir, err, atoll.ErrUnsupported)
+		return nil, fmt.Errorf("mount fuse on %s: %w", dir, cmp.Or(host.ExplainFUSE(host.FUSEDevice), fmt.Errorf("%v: %w", err, atoll.ErrUnsupported)))
 	}
 	a := &Attached{dir: dir, server: server}
 	if err := a.setLoop(filepath.Join(dir, "disk"), sectorBytes, readOnly); err != nil {

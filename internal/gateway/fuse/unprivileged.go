@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // A user other than root mounts and unmounts through the set-user-ID program fusermount3.
@@ -50,11 +51,15 @@ func fusermount(socket *os.File, args ...string) error {
 // mountDevice mounts a connection of FUSE whose reads have up to maxRead bytes, and returns its device.
 func mountDevice(dir string, o Options, maxRead int) (int, error) {
 	if os.Getuid() != 0 {
-		return mountAsUser(dir, o, maxRead)
+		dev, err := mountAsUser(dir, o, maxRead)
+		if err != nil { // fusermount3 may have rights that this process lacks, so it is tried first.
+			err = cmp.Or(host.ExplainFUSE(host.FUSEDevice), err)
+		}
+		return dev, err
 	}
 	dev, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return 0, fmt.Errorf("/dev/fuse: %v: %w", err, atoll.ErrUnsupported)
+		return 0, cmp.Or(host.ExplainFUSE(host.FUSEDevice), err)
 	}
 	flags := o.Flags
 	if o.ReadOnly {
