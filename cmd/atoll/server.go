@@ -58,6 +58,11 @@ running server.`,
 				}
 				return cfg.CheckStart()
 			}
+			greets := watchedByPerson(cfg)
+			if greets {
+				cfg.LogLevel = "warn"
+				fmt.Printf("  starting with the data in %s\n", cfg.Data)
+			}
 			level, err := parseLevel(cfg.LogLevel)
 			if err != nil {
 				return err
@@ -75,6 +80,9 @@ running server.`,
 				return err
 			}
 			notify(log, daemon.SdNotifyReady)
+			if greets {
+				greet(cmd.Context(), os.Stdout, srv)
+			}
 			select {
 			case <-cmd.Context().Done():
 				log.Info("stop requested")

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -72,6 +73,12 @@ type Config struct {
 
 	// SharedNames are the host names and addresses of a load balancer in front of the servers.
 	SharedNames []string
+
+	// PublicCert and PublicKey are the files of a certificate for clients that ask for one of its names.
+	PublicCert, PublicKey string
+
+	// WebDAVOrigins are those of the web pages that may use the file systems over HTTP.
+	WebDAVOrigins []string
 
 	// MaxConnections limits the clients of NBD, of Redis, and of the API with the gateways on its port.
 	MaxConnections int
@@ -186,6 +193,10 @@ func settings() []setting {
 	add("advertise", "", "host name or address at which other servers reach this one (default: that of --listen)", s, g)
 	s, g = strs(func(c *Config) *[]string { return &c.SharedNames })
 	add("shared-name", "", "host name or address of a load balancer in front of the servers; repeatable: the certificate carries all, and printed URLs the first", s, g).list = true
+	s, g = str(func(c *Config) *string { return &c.PublicCert })
+	add("tls-cert", "", "certificate and chain (PEM), such as a public CA's, for clients that connect by one of its names; reloaded when it changes", s, g)
+	s, g = str(func(c *Config) *string { return &c.PublicKey })
+	add("tls-key", "", "its key (PEM)", s, g)
 	s, g = str(func(c *Config) *string { return &c.NBD })
 	add("nbd", "127.0.0.1:10809", "TCP address for NBD, or none", s, g)
 	s, g = str(func(c *Config) *string { return &c.NBDSocket })
@@ -280,6 +291,8 @@ func settings() []setting {
 	add("curve-default-limits", "false", "apply Curve's size-based rate limits to volumes that Curve clients create", s, g).boolean = true
 	s, g = strs(func(c *Config) *[]string { return &c.Origins })
 	add("mimei-origins", "", "web origins allowed to call the MiMei API, such as https://app.example:8443, or * for all; repeatable", s, g).list = true
+	s, g = strs(func(c *Config) *[]string { return &c.WebDAVOrigins })
+	add("webdav-origins", "", "web origins whose scripts may use WebDAV and the HTTP API of files (CORS), or * for all; repeatable", s, g).list = true
 	s, g = str(func(c *Config) *string { return &c.LogLevel })
 	add("log-level", "info", "debug, info, warn or error", s, g)
 	s, g = str(func(c *Config) *string { return &c.LogFormat })
@@ -360,12 +373,33 @@ func LoadConfig(fs *pflag.FlagSet, environ []string) (*Config, error) {
 	if err := c.absolute(); err != nil {
 		return nil, err
 	}
+	c.completeAddresses()
 	return c, c.check()
+}
+
+// completeAddresses gives the default port to addresses without one.
+func (c *Config) completeAddresses() {
+	const apiPort = "7400"
+	hostName := regexp.MustCompile(`^[\w.-]*[A-Za-z][\w.-]*$`) // A bare number is a port without a host.
+	complete := func(addr *string, port string) {
+		host := strings.TrimSuffix(strings.TrimPrefix(*addr, "["), "]")
+		if net.ParseIP(host) != nil || host != "none" && hostName.MatchString(host) {
+			*addr = net.JoinHostPort(host, port)
+		}
+	}
+	c.Join = strings.TrimSuffix(strings.TrimPrefix(c.Join, "https://"), "/")
+	complete(&c.Listen, apiPort)
+	complete(&c.Join, apiPort)
+	complete(&c.NBD, "10809")
+	complete(&c.Redis, "6380")
+	for i := range c.Peers {
+		complete(&c.Peers[i], apiPort)
+	}
 }
 
 // absolute makes paths independent of the working directory.
 func (c *Config) absolute() (err error) {
-	paths := []*string{&c.Data, &c.NBDSocket, &c.TLSCert, &c.TLSKey, &c.TLSCA, &c.EtcdCA, &c.EtcdCert, &c.EtcdKey, &c.EtcdPasswordFile, &c.Key.File, &c.PeerSecretFile}
+	paths := []*string{&c.Data, &c.NBDSocket, &c.PublicCert, &c.PublicKey, &c.TLSCert, &c.TLSKey, &c.TLSCA, &c.EtcdCA, &c.EtcdCert, &c.EtcdKey, &c.EtcdPasswordFile, &c.Key.File, &c.PeerSecretFile}
 	for i := range c.Disks {
 		paths = append(paths, &c.Disks[i])
 	}
@@ -418,6 +452,9 @@ func (c *Config) check() error {
 	if (c.TLSCert == "") != (c.TLSKey == "") {
 		return fmt.Errorf("--nbd-tls-cert and --nbd-tls-key must be given together: %w", atoll.ErrInvalid)
 	}
+	if (c.PublicCert == "") != (c.PublicKey == "") {
+		return fmt.Errorf("--tls-cert and --tls-key must be given together: %w", atoll.ErrInvalid)
+	}
 	if len(c.Etcd) == 0 && c.EtcdCA+c.EtcdCert+c.EtcdKey+c.EtcdUser+c.EtcdPassword+c.EtcdPasswordFile != "" {
 		return fmt.Errorf("external etcd settings require --etcd: %w", atoll.ErrInvalid)
 	}
@@ -441,9 +478,11 @@ func (c *Config) check() error {
 	if c.CurveSizes != "curve" && c.CurveSizes != "any" {
 		return c.refuse("curve-sizes", "want curve or any")
 	}
-	for _, o := range c.Origins {
-		if u, err := url.Parse(o); o != "*" && (err != nil || u.Host == "" || o != strings.ToLower(u.Scheme+"://"+u.Host)) {
-			return c.refuse("mimei-origins", "%q: want scheme://host[:port] in lower case, or *", o)
+	for key, origins := range map[string][]string{"mimei-origins": c.Origins, "webdav-origins": c.WebDAVOrigins} {
+		for _, o := range origins {
+			if u, err := url.Parse(o); o != "*" && (err != nil || u.Host == "" || o != strings.ToLower(u.Scheme+"://"+u.Host)) {
+				return c.refuse(key, "%q: want scheme://host[:port] in lower case, or *", o)
+			}
 		}
 	}
 	if new(slog.Level).UnmarshalText([]byte(c.LogLevel)) != nil {
