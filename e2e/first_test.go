@@ -39,7 +39,7 @@ func TestFirstSteps(t *testing.T) {
 		t.Errorf("volumes: %+v", list)
 	}
 	run(t, "qemu-io", "-f", "raw", "-c", "write -P 7 0 8M", s.uri("disk1"))
-	if out := s.atoll("volume", "info", "disk1"); !strings.Contains(out, "size         1 GiB") || !strings.Contains(out, "used         8 MiB") {
+	if out := s.atoll("volume", "info", "disk1"); !strings.Contains(out, "size         1 GiB") || !strings.Contains(out, "mapped       8 MiB") {
 		t.Errorf("info:\n%s", out)
 	}
 	if out := s.atoll("volume", "ls"); !strings.Contains(out, "disk1  1 GiB") {

@@ -49,7 +49,7 @@ func relativeDay(word string) (days int, ok bool) {
 
 // timeLayouts returns the forms of a time that have a year, and in which day and month cannot be confused.
 func timeLayouts() []string {
-	layouts := []string{time.ANSIC, time.UnixDate, time.RFC1123, time.RFC1123Z, "Jan 2 2006", "2 Jan 2006", "20060102T150405", "20060102T150405Z0700"}
+	layouts := []string{time.ANSIC, time.UnixDate, time.RFC1123Z, time.RFC1123, "Jan 2 2006", "2 Jan 2006", "20060102T150405", "20060102T150405Z0700"}
 	for _, date := range []string{time.DateOnly, "2006/01/02", "20060102"} {
 		layouts = append(layouts, date)
 		for _, clock := range []string{" 15:04:05", " 15:04", "T15:04:05", "T15:04"} {

@@ -12,7 +12,7 @@ func TestSpellingsOfTimes(t *testing.T) {
 	for _, text := range []string{
 		"2026-12-27 09:05 UTC", "2026-12-27 09:05:00 utc", "2026-12-27 10:05+01:00", "2026-12-27 11:05 +0200", "2026-12-27 04:05:00-05",
 		"2026-12-27t09:05z", "2026-12-27 10:05 CET", "2026-12-27 11:05:00 +0200 EET", "2026/12/27 10:05", "20261227T090500Z", "@1798362300",
-		"Sun Dec 27 09:05:00 UTC 2026", "Sun, 27 Dec 2026 09:05:00 GMT", "Sun, 27 Dec 2026 10:05:00 +0100", "Yesterday 10:05", "yesterday 09:05 UTC",
+		"Sun Dec 27 09:05:00 UTC 2026", "Sun, 27 Dec 2026 09:05:00 GMT", "Sun, 27 Dec 2026 10:05:00 +0100", "Sun, 27 Dec 2026 09:05:00 +0000", "Yesterday 10:05", "yesterday 09:05 UTC",
 	} {
 		for _, parse := range []func(string, time.Time) (time.Time, error){parseSince, ParseExpiry} {
 			if got, err := parse(text, now); err != nil || !got.Equal(want) {

@@ -238,7 +238,7 @@ func (a *App) printMeta(v *atollv1.Volume) {
 // printState prints what is known of a volume that is open.
 func (a *App) printState(v *atollv1.Volume) {
 	if v.Cache == "read-only" {
-		a.line("used", "%s", a.Size(v.GetMappedBytes()))
+		a.line("mapped", "%s", a.Size(v.GetMappedBytes()))
 		return
 	}
 	switch _, err := atoll.ParseMediumID(strings.Split(v.Parent, "@")[0]); {
@@ -256,7 +256,7 @@ func (a *App) printState(v *atollv1.Volume) {
 			a.line("state", "idle")
 		}
 		mapped, _ := a.figures(v.MappedBytes, v.Versions)
-		a.line("used", "%s", mapped)
+		a.line("mapped", "%s", mapped)
 		return
 	}
 	a.line("state", "open, epoch %d, %s", v.Epoch, count(int(v.Connections), "connection"))

@@ -383,7 +383,8 @@ func (c *Config) completeAddresses() {
 	hostName := regexp.MustCompile(`^[\w.-]*[A-Za-z][\w.-]*$`) // A bare number is a port without a host.
 	complete := func(addr *string, port string) {
 		host := strings.TrimSuffix(strings.TrimPrefix(*addr, "["), "]")
-		if net.ParseIP(host) != nil || host != "none" && hostName.MatchString(host) {
+		turnsOff := slices.Contains([]string{"none", "off", "no", "false", "disabled"}, strings.ToLower(host))
+		if net.ParseIP(host) != nil || !turnsOff && hostName.MatchString(host) {
 			*addr = net.JoinHostPort(host, port)
 		}
 	}

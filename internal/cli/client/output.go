@@ -18,7 +18,7 @@ import (
 
 // Table prints rows under headers, in columns two spaces apart. Columns whose
 // header begins with ">" are right-aligned.
-// On a narrow terminal, a last column whose header begins with "<" loses the start of its cells.
+// On a narrow terminal, a last column whose header begins with "<" loses the start of the paths in it.
 func (a *App) Table(headers []string, rows [][]string) {
 	width := make([]int, len(headers))
 	right := make([]bool, len(headers))
@@ -39,7 +39,7 @@ func (a *App) Table(headers []string, rows [][]string) {
 	line := func(cells []string) {
 		var b strings.Builder
 		for i, c := range cells {
-			if c = Printable(c); i == last && shorten && room >= minShortened {
+			if c = Printable(c); i == last && shorten && room >= minShortened && strings.HasPrefix(c, "/") {
 				c = clipStart(c, room)
 			}
 			pad := strings.Repeat(" ", width[i]-Width(c))
