@@ -23,6 +23,7 @@ func TestReplaceDisksThenKillAll(t *testing.T) {
 	working, dead := strconv.Itoa(c.id(second)), strconv.Itoa(c.id(third))
 	second.refuses(3, "node 99", "node", "replace", "99", tempDir(t))
 	second.refuses(2, "itself", "node", "replace", working, second.dir+"/disk")
+	second.refuses(4, "in use as node "+working, "node", "replace", dead, second.dir+"/disk")
 	second.atoll("node", "replace", working, tempDir(t), "--wait")
 	if err := os.Rename(third.dir+"/disk", third.dir+"/dead"); err != nil {
 		t.Fatal(err)

@@ -256,9 +256,15 @@ func (c *Catalog) SetNode(ctx context.Context, id atoll.NodeID, state NodeState,
 	return c.setNode(ctx, id, state, heir, false)
 }
 
-// DrainNode makes a node a draining one, as SetNode does. With remove, it sets Node.Remove.
+// DrainNode makes a node a draining one, as SetNode does. With remove, it sets Node.Remove. A drain that is
+// under way keeps its heir unless another is named, and stays one that ends in removal.
 func (c *Catalog) DrainNode(ctx context.Context, id, heir atoll.NodeID, remove bool) error {
-	return c.setNode(ctx, id, NodeDraining, heir, remove)
+	st := c.State()
+	n := st.Nodes[id]
+	if heir == 0 && st.Nodes[n.Heir].State == NodeActive {
+		heir = n.Heir
+	}
+	return c.setNode(ctx, id, NodeDraining, heir, remove || n.Remove)
 }
 
 // RemoveDrained removes a node that is in no copyset, unless its drain was canceled meanwhile.

@@ -165,11 +165,16 @@ func (a *App) addReplacement(cmd *cobra.Command, old, dir string) (heir uint32, 
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(r.Nodes, func(n *atollv1.Node) bool { return n.Id == id && n.State != "removed" }) {
+		at := slices.IndexFunc(r.Nodes, func(n *atollv1.Node) bool { return n.Id == id && n.State != "removed" })
+		if at < 0 {
 			return api.WithHint(fmt.Errorf("node %d: %w", id, atoll.ErrNotExist), `"atoll node ls" lists the nodes; "atoll node add" adds a disk that replaces none`)
 		}
 		added, err := c.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: path})
 		if i := slices.IndexFunc(r.Nodes, func(n *atollv1.Node) bool { return n.Path == path }); i >= 0 && errors.Is(err, atoll.ErrExist) {
+			if n := r.Nodes[i]; n.Copysets > 0 && n.Id != id && n.Id != r.Nodes[at].Heir {
+				return api.WithHint(fmt.Errorf("disk %s is in use as node %d: %w", path, n.Id, atoll.ErrExist),
+					fmt.Sprintf(`check the host and the directory; if that node is the replacement, run "atoll node drain %d --remove"`, id))
+			}
 			added, err = r.Nodes[i], nil
 		}
 		if err != nil {

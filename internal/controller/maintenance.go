@@ -37,6 +37,11 @@ func JudgeAbsence(st *catalog.State, host string, voters []string) (a Absence) {
 	if nodes := HostNodes(st, host); len(nodes) > 0 {
 		a.judgeData(rest, nodes)
 	}
+	for _, id := range HostNodes(st, host) {
+		if gone(st.Nodes[id]) {
+			a.Warnings = append(a.Warnings, fmt.Sprintf(`node %v is down, and its repair waits too; if it is lost, run "atoll node drain %v"`, id, id))
+		}
+	}
 	if anyProcess(st, func(p catalog.Process) bool { return p.Level < catalog.LevelRules }) {
 		a.Warnings = append(a.Warnings, "servers of older releases ignore maintenance; if one of them leads, it starts repair as usual")
 	}

@@ -29,6 +29,7 @@ func TestJudgeAbsence(t *testing.T) {
 		"a controller is down":   {change: func(st *catalog.State) { delete(st.Processes, atoll.UUID{2}) }, obstacle: "1 of 3 controllers"},
 		"another in maintenance": {change: func(st *catalog.State) { st.Maintenance = catalog.Maintenance{"h3": noon} }, obstacle: "count as down: h3", warning: "no redundancy"},
 		"a disk is down":         {change: func(st *catalog.State) { down(st, 2, 0) }, warning: "no redundancy"},
+		"its own disk is down":   {change: func(st *catalog.State) { down(st, 1, 0) }, warning: "its repair waits too"},
 		"no spare node":          {change: func(st *catalog.State) { down(st, 4, 0) }, warning: "some media need 3 replicas"},
 		"the only replica":       {change: func(st *catalog.State) { set(st, 2, 1) }, obstacle: "cannot be read"},
 		"too few to write":       {change: func(st *catalog.State) { down(st, 2, 0); down(st, 4, 0) }, obstacle: "cannot be written", warning: "no redundancy"},

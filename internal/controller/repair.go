@@ -298,7 +298,11 @@ func (r *repairer) start(w want) bool {
 		r.out.Stuck = append(r.out.Stuck, w.set.ID)
 		return false
 	}
-	if r.incoming[best.ID] >= movesPerNode {
+	limit := movesPerNode
+	if healing := best.Report.Healing; healing != nil { // Moves that have stalled must not hold up the others.
+		limit += healing.Stall.Segments
+	}
+	if r.incoming[best.ID] >= limit {
 		return false // it has enough to do; the next plan comes when some of it is done
 	}
 	r.incoming[best.ID]++

@@ -488,3 +488,17 @@ func TestDrainHostAndRemove(t *testing.T) {
 		t.Errorf("nodes %v are removed unasked", got)
 	}
 }
+
+func TestStalledMovesHoldUpNoOthers(t *testing.T) {
+	for stalled := range 3 {
+		st := cluster(4)
+		for id := range atoll.CopysetID(2 * movesPerNode) {
+			set(st, id+1, 1, 2, 3)
+		}
+		down(st, 1, time.Hour)
+		change(st, 4, func(n *catalog.Node) { n.Report.Healing = &catalog.Healing{Stall: catalog.Stall{Segments: stalled}} })
+		if got := len(planRepair(st, noon, 0).Start); got != movesPerNode+stalled {
+			t.Errorf("%d moves start beside %d stalled segments", got, stalled)
+		}
+	}
+}

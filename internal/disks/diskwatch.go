@@ -33,7 +33,7 @@ type Missing struct {
 	node  atoll.NodeID // node is the node that the disk held, or 0 if unknown.
 	err   error        // err says why the disk's node does not open; it is nil if there is no node.
 	retry time.Time    // retry is the time of the next attempt to open the disk.
-	// probe, unless nil, closes when a disk that hung at the start answers.
+	// probe, unless nil, closes when a call that hung on the disk returns.
 	probe <-chan struct{}
 }
 
@@ -78,6 +78,8 @@ func (d *Set) openBlank(ctx context.Context, paths []string) error {
 			if err := d.History.record(path, held); err != nil { // The disk stays missing when the lost node is removed.
 				d.log.Warn("disk not recorded in the data directory", "path", path, "err", err)
 			}
+		case d.hadOwnDisks():
+			d.log.Info(`default directory not formatted, because this server has had disks of its own; "atoll node add" does so`, "path", path)
 		default:
 			if _, err = d.open(ctx, path, true); err == nil {
 				d.log.Info("new disk formatted", "path", path)
@@ -88,6 +90,13 @@ func (d *Set) openBlank(ctx context.Context, paths []string) error {
 		}
 	}
 	return nil
+}
+
+// hadOwnDisks reports whether the settings name no disk now, but once did. The default directories
+// would put data on the system's disk.
+func (d *Set) hadOwnDisks() bool {
+	gone := func(path string) bool { return !slices.Contains(d.opts.Paths, path) }
+	return len(d.opts.Configured) == 0 && slices.ContainsFunc(slices.Collect(maps.Keys(d.History.Nodes)), gone)
 }
 
 // unaccounted reports whether a node that was last served here is nowhere to be seen, so
@@ -170,18 +179,26 @@ func (d *Set) forget(path string) {
 // drop stops a node and releases its directory. If that is gone, its open files would go on taking
 // writes that no restart finds.
 func (d *Set) drop(k *Disk) {
+	released := make(chan struct{})
 	d.changing.Lock()
 	d.mu.Lock()
 	delete(d.mu.disks, k.Record.ID)
-	d.mu.missing[k.Path] = Missing{node: k.Record.ID}
+	d.mu.missing[k.Path] = Missing{node: k.Record.ID, probe: released}
 	d.mu.Unlock()
 	d.nodes.RemoveLocal(k.Record.ID)
 	d.withdrawals = append(d.withdrawals, k.Record.ID)
-	d.changing.Unlock() // Abort waits for calls that may hang on the disk.
-	if k.Node != nil {
-		k.Node.Abort()
+	d.changing.Unlock()
+	go func() { // Abort waits for calls that may hang on the disk, so nothing waits long for it.
+		defer close(released)
+		if k.Node != nil {
+			k.Node.Abort()
+		}
+		_ = k.dir.Close() // Closing only serves to let the file system be unmounted.
+	}()
+	select {
+	case <-released:
+	case <-time.After(probeTimeout):
 	}
-	_ = k.dir.Close() // Closing only serves to let the file system be unmounted.
 }
 
 // withdraw marks the dropped nodes as down in the catalog. Failures are retried at the next call.
@@ -206,6 +223,10 @@ func (d *Set) await(ctx context.Context, path string, m Missing) {
 	case time.Now().Before(m.retry):
 		return
 	default:
+		if m.probe = probeAll(ctx, []string{path})[path]; m.probe != nil {
+			m.err = errNoAnswer
+			break
+		}
 		k, err := d.open(ctx, path, false)
 		if k != nil {
 			d.log.Info("disk is back", "node", k.Record.ID, "path", path)

@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/node"
 )
@@ -81,7 +82,7 @@ func (d *Set) removed(id atoll.NodeID) bool {
 	return d.cat.State().Nodes[id].State == catalog.NodeRemoved
 }
 
-// probeAll reads each directory's identity, and returns the reads that have not ended within probeTimeout.
+// probeAll probes each directory, and returns the probes that have not ended within probeTimeout.
 // Their channels close when they do. Nothing interrupts a call to a hung disk, so Close does not wait for them.
 func probeAll(ctx context.Context, paths []string) map[string]<-chan struct{} {
 	probes := map[string]<-chan struct{}{}
@@ -90,10 +91,7 @@ func probeAll(ctx context.Context, paths []string) map[string]<-chan struct{} {
 		probes[path] = done
 		go func() {
 			defer close(done)
-			if f, err := os.Open(filepath.Join(path, node.IdentityFile)); err == nil { // Opening the disk reports any error.
-				_, _ = f.Read(make([]byte, 1))
-				_ = f.Close()
-			}
+			probe(path)
 		}()
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -108,6 +106,19 @@ func probeAll(ctx context.Context, paths []string) map[string]<-chan struct{} {
 		}
 	}
 	return probes
+}
+
+// probe reads and writes a directory that holds a node. It ignores errors, which opening the disk reports.
+func probe(path string) {
+	f, err := os.Open(filepath.Join(path, node.IdentityFile))
+	if err != nil {
+		return
+	}
+	_, _ = f.Read(make([]byte, 1))
+	_ = f.Close()
+	if dir, err := host.OpenDir(path); err == nil { // The page cache may have served the read; this writes to the disk.
+		_ = dir.Close()
+	}
 }
 
 func ended(probe <-chan struct{}) bool {

@@ -99,6 +99,8 @@ func TestStartWithRemovedDisks(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// A drain that is asked for again still ends in removal.
+	_, _ = s.control.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "draining"}) // It may be removed already.
 	eventually(t, "both disks are released", func() bool { return len(s.disks.List()) == 3 && slices.Equal(s.home.AddedDisks(), added[:1]) })
 	mustStop(t, s)
 
@@ -107,5 +109,28 @@ func TestStartWithRemovedDisks(t *testing.T) {
 	got := s.disks.Problems(s.cat.State(), "h")
 	if len(s.disks.List()) != 3 || len(got) != 1 || got[0].Severity != catalog.SeverityNote || !strings.Contains(got[0].Text, "node 3 was removed") {
 		t.Errorf("disks %v, problems %v", s.disks.List(), got)
+	}
+}
+
+// A server whose only configured disk was replaced, and then taken out of its settings, formats no default directories.
+func TestStartWithoutTheReplacedDisk(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	dir := testDir(t)
+	data := filepath.Join(dir, "data")
+	s := start(t, testConfig(t, data, "--disk", filepath.Join(dir, "a")), Options{})
+	if _, err := s.control.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: testDir(t)}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.control.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 1, State: "draining", Heir: 2, Remove: true}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the old disk is released", func() bool { return len(s.disks.List()) == 1 })
+	mustStop(t, s)
+
+	s = start(t, testConfig(t, data), Options{})
+	defer mustStop(t, s)
+	if got := s.disks.List(); len(got) != 1 || len(s.disks.Missing()) > 0 {
+		t.Errorf("%d disks are served, and %v missing", len(got), s.disks.Missing())
 	}
 }
