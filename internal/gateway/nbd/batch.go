@@ -66,9 +66,9 @@ type writeQueue struct {
 	mu       sync.Mutex
 	requests []*request
 	bytes    int
-	running  int  // This many batches are at the device or being answered.
+	running  int  // This many writes are in batches at the device or being answered.
 	starting bool // A worker is on its way to take a batch.
-	depth    int  // The client had this many requests in flight when the last batch ended.
+	depth    int  // The client had this many small writes in flight when the last batch ended.
 	timed    bool // A timer will call startOverdue.
 }
 
@@ -114,7 +114,7 @@ func (q *writeQueue) take(last []*request) []*request {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(last) > 0 {
-		if q.running--; q.starting {
+		if q.running -= len(last); q.starting {
 			return nil
 		}
 	}
@@ -128,7 +128,7 @@ func (q *writeQueue) take(last []*request) []*request {
 	for _, r := range next {
 		q.bytes -= int(r.n)
 	}
-	q.running++
+	q.running += len(next)
 	return next
 }
 
@@ -142,11 +142,11 @@ func (q *writeQueue) awaitBurst(pause func(time.Duration)) {
 	}
 }
 
-// noteDepth records how many requests the client has in flight.
-func (q *writeQueue) noteDepth(n int) {
+// noteDepth records how many writes the client has in flight.
+func (q *writeQueue) noteDepth() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.depth = n
+	q.depth = q.running + len(q.requests)
 }
 
 // batches reports whether r goes into a batch.
@@ -165,7 +165,7 @@ func (c *conn) runBatches() {
 			writes = append(writes, BlockWrite{r.bufs[0], int64(r.off)})
 		}
 		if done, err := c.opened.(Batcher).WriteBatch(c.ctx, writes); done || err != nil {
-			c.writes.noteDepth(int(c.inFlight.Load()))
+			c.writes.noteDepth()
 			c.finishBatch(batch, err)
 			continue
 		}
