@@ -29,12 +29,12 @@ func (s *responder) acceptLeases() {
 	s.revoker.mu.Lock()
 	defer s.revoker.mu.Unlock()
 	if s.raw.asks && !s.revoker.stopped {
-		s.raw.c.AcceptLeases(s.invalidateLease)
+		s.raw.c.AcceptLeases(s.beginRevocation)
 		s.raw.leasing.Store(true)
 	}
 }
 
-// refuseLeases ends grants and revocations. The remaining leases expire.
+// refuseLeases ends grants, and waits for the running revocations. The remaining leases expire.
 func (s *responder) refuseLeases() {
 	s.revoker.mu.Lock()
 	if !s.revoker.stopped && s.raw.leasing.Load() {
@@ -45,23 +45,18 @@ func (s *responder) refuseLeases() {
 	s.revoker.running.Wait()
 }
 
-// begin counts a revocation, unless they have been stopped.
-func (v *revoker) begin() bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if !v.stopped {
-		v.running.Add(1)
-	}
-	return !v.stopped
+// beginRevocation is the mount's fs.Invalidator.
+func (s *responder) beginRevocation(ctx context.Context, l fs.ReadLease, removed func()) {
+	s.revoker.running.Go(func() {
+		if s.invalidateLease(ctx, l) {
+			removed()
+		}
+	})
 }
 
-// invalidateLease is the mount's fs.Invalidator. The kernel also says ENOENT while it has yet to cache an answer, so
-// that is retried for as long as it holds the inode.
+// invalidateLease reports whether the kernel has dropped what a lease covers. The kernel also says ENOENT while it has
+// yet to cache an answer, so that is retried for as long as it holds the inode.
 func (s *responder) invalidateLease(ctx context.Context, l fs.ReadLease) bool {
-	if !s.revoker.begin() {
-		return false
-	}
-	defer s.revoker.running.Done()
 	r := s.raw
 	kernel := &notifier{send: func(p []byte) unix.Errno { return s.link.revoke(ctx, p) }}
 	notify := func() gofuse.Status {

@@ -15,7 +15,7 @@ const inodeBytes = 768
 type Memory struct {
 	index  *pebblefs.Memory
 	dirty  *budget.Share // data that are not in a volume yet
-	inodes *budget.Share
+	inodes *budget.Share // Read leases count here too.
 }
 
 // NewMemory returns a share of memory: half for indexes, a third for data on their way, and the
@@ -38,9 +38,11 @@ func (m *Memory) Close() { m.index.Close() }
 func (f *FS) takeMemory() {
 	m := f.opts.Memory
 	f.inodes.held, f.dirty.bytes = m.inodes.Join(nil), m.dirty.Join(nil)
+	f.leases.memory = m.inodes.Join(nil)
 	f.table, f.giveTable = m.index.MinMemtable(), func() {} // for what is read from its log
 	if f.opts.ReadOnly {
 		f.dirty.bytes.Leave()
+		f.leases.memory.Leave()
 	} else {
 		f.table, f.giveTable = m.index.TakeMemtable(2)
 	}
@@ -50,6 +52,7 @@ func (f *FS) takeMemory() {
 func (f *FS) giveMemory() {
 	f.inodes.drop()
 	f.inodes.held.Leave()
+	f.leases.memory.Leave()
 	f.dirty.bytes.Leave()
 	f.giveTable()
 }

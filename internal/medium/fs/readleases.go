@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/atollstore/atoll/internal/budget"
 )
 
 // A read lease lets a mount without the cache lease cache one name, or one inode's attributes, for MaxCacheTime at
@@ -22,6 +24,9 @@ const (
 	leasePenalty = 10 * time.Second
 	// maxLeases bounds a file system's leases, and also its recently changed inodes. Beyond it no new key is leased.
 	maxLeases = 1 << 15
+	// leaseBytes and changeBytes estimate the memory of a lease, without its name, and of a recent change.
+	leaseBytes  = 224
+	changeBytes = 128
 )
 
 // LeaseKey is what a read lease covers: a name in the directory Ino, or without a name the attributes of Ino.
@@ -39,8 +44,9 @@ type ReadLease struct {
 	Renamed bool
 }
 
-// Invalidator removes what a lease covers from a client's cache, and reports whether it has. ctx ends with the lease.
-type Invalidator func(ctx context.Context, l ReadLease) bool
+// Invalidator begins to remove what a lease covers from a client's cache, and calls removed if that succeeds. It must
+// neither block nor call the file system. ctx ends with the lease.
+type Invalidator func(ctx context.Context, l ReadLease, removed func())
 
 // readLease is the record of a lease. It stays for MaxCacheTime after the expiry.
 type readLease struct {
@@ -69,11 +75,13 @@ type lastChange struct {
 
 // leaseTable has the read leases of a file system.
 type leaseTable struct {
-	used atomic.Bool // used says that holders is not empty.
+	used   atomic.Bool  // used says that holders is not empty.
+	memory *budget.Part // Leases may fill three quarters of it, and changes the rest.
 
 	mu       sync.Mutex // mu guards the fields below and all that they point to. It is held for memory work only.
 	holders  map[uint64]*leaseHolder
-	count    int
+	count    int   // count is the number of leases.
+	bytes    int64 // bytes is their memory.
 	changes  map[uint64]lastChange
 	overflow time.Time // A change at this time is missing from changes.
 	late     []lateRevocation
@@ -91,7 +99,7 @@ func (t *leaseTable) holder(id uint64) *leaseHolder {
 	return t.holders[id]
 }
 
-// AcceptLeases lets the client get read leases, until it is called with nil.
+// AcceptLeases lets the client get read leases, until it is called with nil. No call of invalidate runs after that.
 func (c *Client) AcceptLeases(invalidate Invalidator) {
 	if c.f.opts.ReadLeases == nil || c.f.opts.ReadOnly {
 		return
@@ -190,15 +198,27 @@ func (t *leaseTable) eligible(id, ino uint64, since time.Time) *leaseHolder {
 	return h
 }
 
-// fits reports whether the table can take a lease. A renewal always fits.
+// fits reports whether the table can take a lease. A renewal fits unless the memory has shrunk, so that the table then
+// shrinks too.
 func (t *leaseTable) fits(h *leaseHolder, key LeaseKey) bool {
-	return t.count < maxLeases || h.leases[key] != nil
+	free := t.memory.Limit()/4*3 - t.bytes
+	if h.leases[key] != nil {
+		return free >= 0
+	}
+	return t.count < maxLeases && free >= key.bytes()
 }
+
+// bytes estimates the memory of a lease on the key.
+func (k LeaseKey) bytes() int64 { return leaseBytes + int64(len(k.Name)) }
+
+// account reports the table's memory to the budget.
+func (t *leaseTable) account() { t.memory.Set(t.bytes + int64(len(t.changes))*changeBytes) }
 
 // grant records a lease, without shortening an earlier one of the same key.
 func (t *leaseTable) grant(h *leaseHolder, l ReadLease, expires time.Time) {
 	if old := h.leases[l.LeaseKey]; old == nil {
-		t.count++
+		t.count, t.bytes = t.count+1, t.bytes+l.bytes()
+		t.account()
 	} else if old.expires.After(expires) {
 		expires = old.expires
 	}
@@ -212,7 +232,8 @@ func (t *leaseTable) remove(h *leaseHolder, key LeaseKey) {
 			l.end()
 		}
 		delete(h.leases, key)
-		t.count--
+		t.count, t.bytes = t.count-1, t.bytes-key.bytes()
+		t.account()
 	}
 }
 
@@ -310,6 +331,7 @@ func (t *leaseTable) sweep() {
 	changes := len(t.changes)
 	maps.DeleteFunc(t.changes, func(_ uint64, c lastChange) bool { return now.Sub(c.at) > leaseQuiet })
 	t.changes = shrunk(t.changes, changes)
+	t.account()
 	t.late = slices.DeleteFunc(t.late, func(r lateRevocation) bool { return !r.lease.live() })
 	for id, h := range t.holders {
 		leases := len(h.leases)

@@ -2,14 +2,18 @@ package fs
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/atollstore/atoll/internal/budget"
 )
 
 // leasing is a lease table with two clients, and no storage.
 type leasing struct {
 	reader, writer *Client
+	memory         *budget.Share
 	file           Attr
 	revoked        int
 	silent         bool
@@ -18,9 +22,12 @@ type leasing struct {
 func newLeasing() *leasing {
 	f := &FS{opened: time.Now(), opts: Options{ReadLeases: func() bool { return true }}}
 	l := &leasing{reader: f.Attach(ClientOptions{}), writer: f.Attach(ClientOptions{}), file: Attr{Ino: 2}}
-	l.reader.AcceptLeases(func(context.Context, ReadLease) bool {
-		l.revoked++
-		return !l.silent
+	l.memory = budget.NewCacheShare(budget.Inodes, 1<<20)
+	f.leases.memory = l.memory.Join(nil)
+	l.reader.AcceptLeases(func(_ context.Context, _ ReadLease, removed func()) {
+		if l.revoked++; !l.silent {
+			removed()
+		}
 	})
 	return l
 }
@@ -58,8 +65,8 @@ func TestBusyFileIsRevokedOnce(t *testing.T) {
 		}
 		time.Sleep(leaseQuiet)
 		table := &l.reader.f.leases
-		if table.sweep(); table.count != 0 || len(table.changes) != 0 {
-			t.Errorf("%d leases and %d changes are left", table.count, len(table.changes))
+		if table.sweep(); table.count != 0 || len(table.changes) != 0 || l.memory.Used() != 0 {
+			t.Errorf("%d leases, %d changes and %d bytes are left", table.count, len(table.changes), l.memory.Used())
 		}
 		l.wantLease(t, MaxCacheTime)
 	})
@@ -122,5 +129,34 @@ func TestFullLeaseTableRenews(t *testing.T) {
 		l.wantLease(t, MaxCacheTime)
 		l.file.Ino++
 		l.wantLease(t, 0)
+	})
+}
+
+func TestLeasesKeepToTheirMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 64 << 10
+		l := newLeasing()
+		l.memory.Resize(limit)
+		l.wantLease(t, MaxCacheTime)
+		for ino := range uint64(1000) {
+			l.reader.LeaseEntry(Root, fmt.Sprintf("%0*d", MaxName, ino), &Attr{Ino: 1000 + ino}, time.Now())
+		}
+		l.writer.revokeLeases(LeaseKey{Ino: 3})
+		l.wantLease(t, MaxCacheTime) // A full table renews, and has space to record a change.
+
+		l.memory.Resize(limit / 2)
+		l.wantLease(t, 0)
+		l.memory.Resize(limit)
+
+		for ino := range uint64(1000) {
+			l.writer.revokeLeases(LeaseKey{Ino: 2000 + ino})
+		}
+		if used := l.memory.Used(); used > limit || used < limit*9/10 {
+			t.Errorf("the tables count %d bytes, want nearly %d", used, limit)
+		}
+		l.wantLease(t, 0) // A change is missing from the table.
+		time.Sleep(leaseQuiet + time.Second)
+		l.reader.f.leases.sweep()
+		l.wantLease(t, MaxCacheTime)
 	})
 }

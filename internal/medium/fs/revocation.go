@@ -109,7 +109,7 @@ func (t *leaseTable) beginRevocations(by uint64, keys []LeaseKey) (pending []*re
 
 func (t *leaseTable) noteChange(by, ino uint64) {
 	last, known := t.changes[ino]
-	if !known && len(t.changes) >= maxLeases {
+	if !known && int64(len(t.changes)) >= min(maxLeases, t.memory.Limit()/4/changeBytes) {
 		t.overflow = time.Now()
 		return
 	}
@@ -118,18 +118,17 @@ func (t *leaseTable) noteChange(by, ino uint64) {
 	}
 	last.at = time.Now()
 	t.changes[ino] = last
+	t.account()
 }
 
-// beginRevocation asks the holder, once, to give up a lease. Nobody joins the goroutine, because a kernel or a
-// connection can block it until the mount ends.
+// beginRevocation asks the holder, once, to give up a lease.
 func (t *leaseTable) beginRevocation(h *leaseHolder, l *readLease) {
 	if l.ended != nil {
 		return
 	}
 	ctx, end := context.WithDeadline(context.Background(), l.expires)
 	l.ended, l.end = ctx.Done(), end
-	invalidate := h.invalidate
-	if invalidate == nil || l.outdated {
+	if h.invalidate == nil || l.outdated {
 		return
 	}
 	if time.Until(l.expires) <= cacheMargin { // The notice could arrive after the change; see LeaseAttr for the harm.
@@ -142,11 +141,7 @@ func (t *leaseTable) beginRevocation(h *leaseHolder, l *readLease) {
 			h.barred = time.Now().Add(leasePenalty)
 		}
 	})
-	go func() {
-		if invalidate(ctx, l.ReadLease) {
-			end()
-		}
-	}()
+	h.invalidate(ctx, l.ReadLease, end)
 }
 
 // changed begins to revoke the leases that are left after a change. It does not block.
