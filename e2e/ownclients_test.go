@@ -40,10 +40,11 @@ func TestOwnClientsOutliveTheirServer(t *testing.T) {
 func testOwnClients(t *testing.T, hang bool) {
 	other, own := pairWithUser(t, atollPath, "alice")
 	own.atoll("fs", "create", "files")
+	own.atoll("fs", "create", "listed")
 	for name, cache := range map[string]string{"go": "writeback", "cbd": "writethrough", "python": "writethrough"} {
 		own.create(name, "16M", "--cache", cache)
 	}
-	for _, name := range []string{"go", "cbd", "python", "files"} {
+	for _, name := range []string{"go", "cbd", "python", "files", "listed"} {
 		own.atoll("chown", "alice", name)
 		own.atoll("move", name, "--to", own.api(), "--force")
 	}
@@ -56,15 +57,19 @@ func testOwnClients(t *testing.T, hang bool) {
 		return nil
 	}
 	eventually(t, "the other server accepts the token", func() bool { return asRoot(other.api(), "volume", "ls") == nil })
-	dir := tempDir(t)
-	must(t, asRoot("https://"+own.api(), "mount", "--client", "files", dir))
-	t.Cleanup(func() {
-		other.try("umount", "--force", dir)
-		eventually(t, "the mount's process has ended", func() bool { return len(processesWith(dir)) == 0 })
-	})
-	program := startResident(t, dir, "one")
+	useMount := func(servers, name string) *resident {
+		dir := tempDir(t)
+		must(t, asRoot(servers, "mount", "--client", name, dir))
+		t.Cleanup(func() {
+			other.try("umount", "--force", dir)
+			eventually(t, "the mount's process has ended", func() bool { return len(processesWith(dir)) == 0 })
+		})
+		return startResident(t, dir, name)
+	}
+	program, listed := useMount("https://"+own.api(), "files"), useMount(own.api()+","+other.api(), "listed")
 	clients := map[string]ownClient{
 		"Go": goVolumeClient(t, own), "cbd": cbdClient(t, conf), "curvefs": curvefsClient(t, conf), "mount": residentClient(program),
+		"mount with a list": residentClient(listed),
 		"command": func(turn byte) error {
 			return asRoot(own.api()+","+other.api(), "volume", "create", fmt.Sprint("new", turn), "1M")
 		},
@@ -83,6 +88,7 @@ func testOwnClients(t *testing.T, hang bool) {
 		takeTurn(t, clients, 4)
 	}
 	allWork(t, "in the end", program)
+	allWork(t, "in the end", listed)
 }
 
 // freeze returns once SIGSTOP has reached all threads. Until then the server can acknowledge a write.
