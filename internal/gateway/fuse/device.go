@@ -23,6 +23,8 @@ const (
 	writeHeaders = requestHeader + 40
 	// smallRequest is the size up to which a request is copied, so that one which waits holds no large buffer.
 	smallRequest = 512
+	// largeRequest is the size above which a relay's reader lets the next one read while it sends a request.
+	largeRequest = 32 << 10
 )
 
 // device reads the requests of a connection of FUSE. Unlike the library's own loop it can stop
@@ -30,7 +32,7 @@ const (
 type device struct {
 	fd     int
 	handle func(request []byte) // handle may use the bytes only until it returns.
-	fixed  bool                 // If fixed is false, a new reader starts when all are busy.
+	turn   sync.Mutex           // Of a fixed number of readers, only the one with this lock reads.
 
 	buffers  sync.Pool
 	readers  sync.WaitGroup
@@ -55,9 +57,12 @@ func newDevice(fd, size int) *device {
 
 // start begins to call handle for each request, on the given number of goroutines. With 0, it starts as many as needed.
 func (d *device) start(handle func([]byte), readers int) {
-	d.handle, d.fixed = handle, readers > 0
-	for range max(readers, 1) {
+	d.handle = handle
+	if readers == 0 {
 		d.readers.Go(d.read)
+	}
+	for range readers {
+		d.readers.Go(d.readInTurn)
 	}
 }
 
@@ -77,10 +82,11 @@ func (d *device) next(buf []byte) []byte {
 	return nil
 }
 
-// read handles each request in the goroutine that has read it, which saves waking another.
+// read handles each request in the goroutine that has read it, which saves waking another. It starts another reader
+// when all are busy.
 func (d *device) read() {
 	small := make([]byte, smallRequest)
-	for d.fixed || d.idle.Load() <= d.maxIdle {
+	for d.idle.Load() <= d.maxIdle {
 		buf := d.buffers.Get().(*[]byte)
 		d.idle.Add(1)
 		p := d.next(*buf)
@@ -88,7 +94,7 @@ func (d *device) read() {
 		if p == nil {
 			return
 		}
-		if last && !d.fixed && !isForget(opcode(p)) { // FORGETs come in floods and rarely block.
+		if last && !isForget(opcode(p)) { // FORGETs come in floods and rarely block.
 			d.readers.Go(d.read)
 		}
 		if len(p) > len(small) {
@@ -99,6 +105,30 @@ func (d *device) read() {
 		p = small[:copy(small, p)]
 		d.buffers.Put(buf)
 		d.handle(p)
+	}
+}
+
+// readInTurn is read for a relay, whose handler waits for no answer. Passing requests from thread to thread would
+// cost more than most of them do. So one reader takes all, and makes way for the next only to send a large one.
+func (d *device) readInTurn() {
+	buf := d.buffers.Get().(*[]byte)
+	defer d.buffers.Put(buf)
+	d.turn.Lock()
+	defer d.turn.Unlock()
+	for {
+		d.idle.Add(1)
+		p := d.next(*buf)
+		d.idle.Add(-1)
+		switch {
+		case p == nil:
+			return
+		case len(p) <= largeRequest:
+			d.handle(p)
+		default:
+			d.turn.Unlock()
+			d.handle(p)
+			d.turn.Lock()
+		}
 	}
 }
 

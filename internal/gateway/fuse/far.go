@@ -30,16 +30,18 @@ const (
 	// farWrite is the most that one request reads or writes, on a mount that began
 	// with a relay.
 	farWrite = 128 << 10
-	// farMessage is the longest message, and farReaders how many the relay reads at once.
+	// farMessage is the longest message, and farReaders how many the relay handles at once.
 	farMessage = farWrite + 8192
 	farReaders = 4
+	// readBuffer is how much is read from a connection at once.
+	readBuffer = 64 << 10
 	// farStall is how long the other side may take nothing.
 	farStall = 30 * time.Second
 )
 
 // pass calls fn with each message of a stream, which may have up to limit bytes.
 func pass(r io.Reader, limit int, fn func([]byte) error) error {
-	in := bufio.NewReaderSize(r, 64<<10)
+	in := bufio.NewReaderSize(r, readBuffer) // It is r itself if that is such a reader.
 	buf := make([]byte, farMessage)
 	for {
 		head, err := in.Peek(4)

@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -37,6 +38,7 @@ type remote struct {
 	sending  sync.Mutex
 	requests sync.WaitGroup
 	helpers  sync.WaitGroup
+	watchdog watchdog
 
 	beginning sync.Mutex  // This lock is held while the mount starts or resumes.
 	responder *responder  // responder is nil before the first message.
@@ -87,7 +89,7 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 	defer close(c.over)
 	defer context.AfterFunc(ctx, c.hangUp)()
 	c.helpers.Go(c.awaitPause)
-	err := pass(conn, limit, c.deliver)
+	err := c.read(limit)
 	c.hangUp()
 	silence := c.silence()
 	if c.responder != nil {
@@ -105,6 +107,19 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 		return err
 	}
 	return nil
+}
+
+// read delivers the relay's messages until an error. One goroutine at a time does that; see inline.go.
+func (c *remote) read(limit int) error {
+	in, failed := bufio.NewReaderSize(c.conn, readBuffer), make(chan error, 1)
+	reader := func() {
+		if err := pass(in, limit, c.deliver); err != errReplaced {
+			failed <- err
+		}
+	}
+	c.watchdog.replace = func() { c.helpers.Go(reader) }
+	c.helpers.Go(reader)
+	return <-failed
 }
 
 // silence returns how long the relay has sent nothing, although it asks for checkpoints regularly.
@@ -132,7 +147,7 @@ func (c *remote) deliver(p []byte) error {
 	return c.dispatch(p)
 }
 
-// dispatch has a request answered in a goroutine of its own, if the guard admits it.
+// dispatch has a request answered, if the guard admits it.
 func (c *remote) dispatch(p []byte) error {
 	if c.guard != nil {
 		errno, err := c.guard.admit(p)
@@ -148,6 +163,13 @@ func (c *remote) dispatch(p []byte) error {
 	if isForget(opcode(p)) && !c.lease.Load() { // With the lease, a FORGET could wait for a result that is queued behind it.
 		c.responder.handle(p)
 		return nil
+	}
+	if usuallyQuick(p) {
+		c.requests.Add(1)
+		ran, err := c.watchdog.run(func() { c.responder.handle(p) })
+		if c.requests.Done(); ran {
+			return err
+		}
 	}
 	buf := host.Alloc(len(p))
 	copy(buf.Bytes(), p)
