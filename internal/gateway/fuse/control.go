@@ -34,7 +34,8 @@ import (
 //	relay: relock            the mirror has lost its locks
 //
 // Any other mount gets read leases if its hello or resume has "leases". Its relay then subtracts the round trip from
-// each timeout. A ticket or a bye with "uncached" says that the kernel uses no lease any more.
+// each timeout. A ticket or a bye with "uncached" says that the kernel uses no lease any more. A timeout on the
+// attributes in the answer to CREATE is a lease for the relay itself, and says that the file has no extended attributes.
 //
 //	server: revoke           a call with a notice for the kernel; none comes after stop
 //	relay: result            of that call

@@ -98,9 +98,13 @@ func (t *roundTrips) begin(request []byte) {
 	}
 }
 
-func (t *roundTrips) end(answer []byte) {
-	if v, ok := t.open.LoadAndDelete(requestID(answer)); ok {
-		trip := v.(roundTrip)
-		shortenTimeouts(trip.op, answer, time.Since(trip.sent))
+// end returns the opcode of the request, or 0 if its answer can have no timeout.
+func (t *roundTrips) end(answer []byte) uint32 {
+	v, ok := t.open.LoadAndDelete(requestID(answer))
+	if !ok {
+		return 0
 	}
+	trip := v.(roundTrip)
+	shortenTimeouts(trip.op, answer, time.Since(trip.sent))
+	return trip.op
 }

@@ -203,6 +203,7 @@ type relay struct {
 	sent  unanswered
 	lease bool
 	trips roundTrips
+	fresh newFiles
 
 	checkpoints chan controlMessage // the server's answers
 	begun       chan struct{}       // closed when the server has got INIT or a ticket
@@ -233,6 +234,7 @@ func (r *relay) ask(p []byte) {
 		close(r.begun)
 	default:
 		r.trips.begin(p)
+		r.fresh.asked(p)
 		r.m.journal.asked(p)
 		_ = r.send(p) // answer tells
 	}
@@ -275,6 +277,10 @@ func (r *relay) here(p []byte) bool {
 	}
 	if r.lease && opcode(p) != opPoll { // its kernel has the locks, and opens files by itself
 		return false
+	}
+	if errno, body, ok := r.fresh.answer(p); ok {
+		r.reply(p, errno, body)
+		return true
 	}
 	node := binary.NativeEndian.Uint64(p[16:])
 	r.locks.Lock()
@@ -360,7 +366,9 @@ func (r *relay) answer() {
 		// The kernel refuses answers to requests that were interrupted, and news of what it
 		// does not know: neither matters.
 		r.sent.remove(requestID(p))
-		r.trips.end(p)
+		if r.trips.end(p) == opCreate && !r.lease {
+			r.fresh.created(p)
+		}
 		if errno := r.m.journal.answer(r.m.dev, p, nil); errno == unix.ENODEV {
 			return errno
 		}

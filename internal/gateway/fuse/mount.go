@@ -623,6 +623,7 @@ type raw struct {
 	now     atomic.Pointer[context.Context]
 	notices *notices
 	asks    bool            // it has no lease: the kernel asks before it believes what it has
+	relayed bool            // The kernel is behind a relay.
 	leasing atomic.Bool     // The mount takes read leases.
 	life    context.Context // of the mount
 	waits   context.Context // of requests for locks; a pause ends it

@@ -190,7 +190,11 @@ func (r *raw) Symlink(_ <-chan struct{}, h *gofuse.InHeader, target, name string
 // Create answers CREATE. There are no handles: see Open.
 func (r *raw) Create(_ <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
 	out.OpenFlags, out.Fh = r.opened()
+	begun := r.leaseClock()
 	st := r.make(&in.InHeader, name, fs.Make{Mode: in.Mode&0o7777 | syscall.S_IFREG, Umask: in.Umask}, &out.EntryOut)
+	if st.Ok() && r.relayed && !begun.IsZero() { // The relay keeps this lease; see newfiles.go.
+		out.SetAttrTimeout(r.c.LeaseCreated(&fs.Attr{Ino: out.NodeId, Mode: out.Mode}, begun))
+	}
 	if st == gofuse.Status(syscall.EEXIST) && in.Flags&syscall.O_EXCL == 0 {
 		// Another mount was quicker. This has the kernel look again, and check the rights.
 		return gofuse.Status(syscall.ESTALE)

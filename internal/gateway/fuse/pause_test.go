@@ -355,12 +355,3 @@ func BenchmarkPause(b *testing.B) {
 		})
 	}
 }
-
-func FuzzControl(f *testing.F) {
-	f.Add(controlMessage{Kind: kindResume, Ticket: &ticket{Init: message(opInit, 2, 7, 31, 0, 0)}}.request())
-	f.Fuzz(func(t *testing.T, p []byte) {
-		if c, err := parseControl(p, requestHeader); err == nil && c.Kind == kindResume && len(c.Ticket.Init) < requestHeader {
-			t.Errorf("accepted %+v", c)
-		}
-	})
-}

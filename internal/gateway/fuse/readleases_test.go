@@ -97,13 +97,16 @@ func TestRereadNeedsNoRequests(t *testing.T) {
 	}
 }
 
-func TestCreateNeedsNoLookupsOfParents(t *testing.T) {
+func TestCreateNeedsFewRequests(t *testing.T) {
 	m, n := newPrimary(t).mountCounted(t, false, Options{}), 0
 	dir := m.Dir() + "/a/b/c/d"
 	no(t, os.MkdirAll(dir, 0o755))
-	m.awaitCount(t, 5, func() { // They are GETATTR of the directory, LOOKUP, CREATE, GETXATTR and WRITE.
+	m.awaitCount(t, 5, func() { // They are LOOKUP, CREATE, WRITE, SETATTR and perhaps GETATTR of the directory.
 		n++
-		no(t, putByte(numbered(dir, n), n))
+		no(t, withFile(numbered(dir, n), unix.O_WRONLY|unix.O_CREAT, func(fd int) error {
+			_, err := unix.Write(fd, []byte{1})
+			return errors.Join(err, unix.Fchown(fd, 1, 1))
+		}))
 	})
 }
 

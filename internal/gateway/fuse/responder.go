@@ -84,7 +84,7 @@ type responder struct {
 func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	s := &responder{link: l, log: o.Log, stopNotifying: func() {}}
 	s.usage = cmp.Or(o.Usage, new(Usage))
-	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), server: &notifier{send: l.notify, abandoned: make(chan struct{})}, f: f, root: o.Root, notices: newNotices(o.Log)}
+	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), server: &notifier{send: l.notify, abandoned: make(chan struct{})}, f: f, root: o.Root, relayed: o.far, notices: newNotices(o.Log)}
 	r.life, s.cancel = context.WithCancel(context.Background())
 	r.waits, s.stopWaits = context.WithCancel(r.life)
 	r.notices.telling, s.stopRecalls = context.WithCancel(r.life)

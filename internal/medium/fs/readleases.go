@@ -148,6 +148,16 @@ func (c *Client) LeaseEntry(dir uint64, name string, a *Attr, since time.Time) (
 // have news of other clients' changes gets no lease; the next one does. Nor does an inode that may have an ACL, which a
 // kernel refreshes with a lookup but not with this answer.
 func (c *Client) LeaseAttr(a *Attr, since time.Time) time.Duration {
+	return c.leaseAttr(a, since, false)
+}
+
+// LeaseCreated is LeaseAttr for a file that the client began to create at since. A file that gets the lease has no
+// extended attributes.
+func (c *Client) LeaseCreated(a *Attr, since time.Time) time.Duration {
+	return c.leaseAttr(a, since, true)
+}
+
+func (c *Client) leaseAttr(a *Attr, since time.Time, created bool) time.Duration {
 	t, d := &c.f.leases, c.leaseTime()
 	if d == 0 || !leasable(a) || c.f.mayHaveACL(a.Ino) {
 		return 0
@@ -159,7 +169,7 @@ func (c *Client) LeaseAttr(a *Attr, since time.Time) time.Duration {
 		return 0
 	}
 	expires := now.Add(d + cacheMargin)
-	if l := h.leases[key]; l == nil || l.obsolete(now) {
+	if l := h.leases[key]; !created && (l == nil || l.obsolete(now)) {
 		d, expires = 0, now
 	}
 	t.grant(h, ReadLease{LeaseKey: key, Target: a.Ino}, expires)
