@@ -30,16 +30,18 @@ const (
 	// farWrite is the most that one request reads or writes, on a mount that began
 	// with a relay.
 	farWrite = 128 << 10
-	// farMessage is the longest message, and farReaders how many the relay reads at once.
+	// farMessage is the longest message, and farReaders how many the relay handles at once.
 	farMessage = farWrite + 8192
 	farReaders = 4
+	// readBuffer is how much is read from a connection at once.
+	readBuffer = 64 << 10
 	// farStall is how long the other side may take nothing.
 	farStall = 30 * time.Second
 )
 
 // pass calls fn with each message of a stream, which may have up to limit bytes.
 func pass(r io.Reader, limit int, fn func([]byte) error) error {
-	in := bufio.NewReaderSize(r, 64<<10)
+	in := bufio.NewReaderSize(r, readBuffer) // It is r itself if that is such a reader.
 	buf := make([]byte, farMessage)
 	for {
 		head, err := in.Peek(4)
@@ -201,6 +203,7 @@ type relay struct {
 	sent  unanswered
 	lease bool
 	trips roundTrips
+	fresh newFiles
 
 	checkpoints chan controlMessage // the server's answers
 	begun       chan struct{}       // closed when the server has got INIT or a ticket
@@ -231,6 +234,7 @@ func (r *relay) ask(p []byte) {
 		close(r.begun)
 	default:
 		r.trips.begin(p)
+		r.fresh.asked(p)
 		r.m.journal.asked(p)
 		_ = r.send(p) // answer tells
 	}
@@ -273,6 +277,10 @@ func (r *relay) here(p []byte) bool {
 	}
 	if r.lease && opcode(p) != opPoll { // its kernel has the locks, and opens files by itself
 		return false
+	}
+	if errno, body, ok := r.fresh.answer(p); ok {
+		r.reply(p, errno, body)
+		return true
 	}
 	node := binary.NativeEndian.Uint64(p[16:])
 	r.locks.Lock()
@@ -358,7 +366,9 @@ func (r *relay) answer() {
 		// The kernel refuses answers to requests that were interrupted, and news of what it
 		// does not know: neither matters.
 		r.sent.remove(requestID(p))
-		r.trips.end(p)
+		if r.trips.end(p) == opCreate && !r.lease {
+			r.fresh.created(p)
+		}
 		if errno := r.m.journal.answer(r.m.dev, p, nil); errno == unix.ENODEV {
 			return errno
 		}
