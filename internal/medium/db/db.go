@@ -76,16 +76,29 @@ type Mark uint64
 // void is the mark of a turn that came after the end: nothing of it counts.
 const void = ^Mark(0)
 
+const (
+	// queueRecords is the size from which Pebble takes long to enter a batch.
+	queueRecords = 64
+	// maxQueuedBytes keeps large changes in the turn, so that the next do not add to their memory.
+	maxQueuedBytes = 1 << 20
+	// queueStall is the time after which a queued batch counts as stalled.
+	queueStall = 20 * time.Millisecond
+)
+
 // Enter waits for the turn: until Leave, the caller is alone on the database. It
 // must be short, and wait for nothing.
 func (db *DB) Enter() *Tx {
+	db.index.AwaitQueued() // A turn that met the batch would keep others waiting.
 	db.turn.Lock()
 	return db.entered()
 }
 
 // TryEnter is Enter for those who cannot wait long: it returns nil when the turn is
-// not free for about a millisecond, as while a version is taken.
+// not free for about a millisecond, as while a version is taken, or when the index has stalled.
 func (db *DB) TryEnter() *Tx {
+	if db.index.QueuedFor() > queueStall {
+		return nil
+	}
 	if db.turn.TryLock() {
 		return db.entered()
 	}
@@ -209,11 +222,11 @@ func (db *DB) commit() {
 		db.turn.Unlock()
 		return
 	}
-	b := db.tx.apply(true)
+	b, apply := db.tx.enqueue()
 	number := db.tx.applied
 	db.tx.forget()
 	db.turn.Unlock()
-	if b == nil {
+	if b == nil || apply != nil && !db.applied(apply()) {
 		return
 	}
 	if err := db.written(b); err != nil {
@@ -221,6 +234,22 @@ func (db *DB) commit() {
 		return
 	}
 	db.reached(number)
+}
+
+// enqueue is apply with sync. For a batch of many records it also returns a function that the caller must
+// call after the turn, so that the next turns run while Pebble enters those records.
+func (tx *Tx) enqueue() (b *pebble.Batch, apply func() error) {
+	if len(tx.dirty) < queueRecords || tx.cleared || tx.size-tx.appliedSize > maxQueuedBytes {
+		return tx.apply(true), nil
+	}
+	if tx.writes == nil {
+		tx.writes = &writes{}
+	}
+	tx.queuedAfter = tx.writes.now
+	if b = tx.build(true); b == nil {
+		return nil, nil
+	}
+	return b, tx.db.index.Enqueue(b)
 }
 
 // reached notes that all batches up to number are durable.

@@ -58,5 +58,6 @@
 //	    whether or not they are removed yet. Their removal is bounded in each unit.
 //
 // Locks: Txn.mu, then DB.turn, then DB.groups; neither is held while waiting for a disk, except
-// that a turn reads from Pebble what nobody has read ahead.
+// that a turn reads from Pebble what nobody has read ahead, and may first wait for a long batch
+// that Sync is giving to Pebble outside of the turns (Tx.enqueue).
 package db

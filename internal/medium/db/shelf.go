@@ -24,6 +24,8 @@ type shelf struct {
 	used    int    // bytes of the last one
 	records int    // in all of them
 	known   known
+
+	prefetched uint64 // The compiler would drop the loads of prefetch if their sum went nowhere.
 }
 
 // chunk is records that go together.
@@ -46,6 +48,8 @@ func newShelf(m *Memory) *shelf {
 }
 
 func (s *shelf) hash(key []byte) uint64 { return maphash.Bytes(s.seed, key) }
+
+func (s *shelf) hashString(key string) uint64 { return maphash.String(s.seed, key) }
 
 // bucket returns where a key with this hash may be, and its tag.
 func (s *shelf) bucket(h uint64) ([]uint64, uint64) {

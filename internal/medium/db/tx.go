@@ -52,6 +52,8 @@ type Tx struct {
 	admitted int64  // bytes that Admit has let in and Pebble does not have yet
 	deleted  int64  // bytes that the batch being built deletes
 
+	queuedAfter uint64 // This was writes.now before the last batch that commit queued.
+
 	appliedSize int // size when the last batch was made
 
 	frozen        bool   // it is a snapshot's, and changes nothing
@@ -187,7 +189,7 @@ func (tx *Tx) fetch(key []byte) []byte {
 		}
 	}
 	begun := time.Now()
-	v, closer, err := tx.base.Get(key)
+	v, closer, err := tx.readerOf(key).Get(key)
 	tx.waited(time.Since(begun))
 	if err != nil {
 		if !errors.Is(err, pebble.ErrNotFound) {
@@ -207,6 +209,14 @@ func (tx *Tx) fetch(key []byte) []byte {
 		tx.shelf.put(key, tx.read)
 	}
 	return tx.read
+}
+
+// readerOf returns what has a record. A read skips the wait for a queued batch that cannot contain the key.
+func (tx *Tx) readerOf(key []byte) reader {
+	if tx.writes != nil && filtered(key) && !tx.writes.since(tx.shelf.hash(key), tx.queuedAfter) {
+		return tx.db.index.DB
+	}
+	return tx.base
 }
 
 // lacked notes that a record was looked for in the index in vain.
@@ -506,6 +516,28 @@ func (tx *Tx) batchBytes() (n int) {
 // apply gives what has changed to Pebble as one batch. With sync, the caller has
 // to wait for it, and it is nil if there is nothing to wait for.
 func (tx *Tx) apply(sync bool) *pebble.Batch {
+	b := tx.build(sync)
+	switch index := tx.db.index; {
+	case b == nil:
+	case sync && tx.db.applied(index.Apply(b)):
+		return b
+	case !sync && tx.db.applied(index.Stage(b)):
+		b.Close()
+	}
+	return nil
+}
+
+// applied fails the database if a batch could not be applied, and reports whether it was.
+func (db *DB) applied(err error) bool {
+	if err != nil {
+		db.fail(fmt.Errorf("apply a batch: %w", err))
+	}
+	return err == nil
+}
+
+// build returns what has changed as a batch, or nil if nothing has or the database has failed. The caller
+// must give it to the index before the turn goes on.
+func (tx *Tx) build(sync bool) *pebble.Batch {
 	db := tx.db
 	if len(tx.dirty) == 0 && !tx.unsynced || db.failure.Load() != nil {
 		return nil
@@ -516,10 +548,13 @@ func (tx *Tx) apply(sync bool) *pebble.Batch {
 	if tx.cleared {
 		tx.writeClear(b)
 	}
-	for _, r := range tx.dirty {
+	for i, r := range tx.dirty {
 		if b.Len() > maxBatch {
 			db.fail(fmt.Errorf("changes of more than %d MiB in one transaction: %w", maxBatch>>20, atoll.ErrTooLarge))
 			return nil
+		}
+		if i%PrefetchKeys == 0 && tx.Prefetches() {
+			tx.prefetchRecs(tx.dirty[i:])
 		}
 		r.dirty = false
 		tx.write(b, r)
@@ -529,23 +564,14 @@ func (tx *Tx) apply(sync bool) *pebble.Batch {
 	tx.dirty, tx.order, tx.admitted, tx.appliedSize = tx.dirty[:0], nil, 0, tx.size
 	tx.counters.time = tx.now
 	tx.scratch = tx.counters.append(tx.scratch[:0])
-	check := b.Set([]byte{prefixCounters}, tx.scratch, nil)
-	if check == nil && sync {
-		check = db.index.Apply(b)
-	} else if check == nil {
-		check = db.index.Stage(b)
-	}
-	if check != nil {
-		db.fail(fmt.Errorf("apply a batch: %w", check))
+	if !db.applied(b.Set([]byte{prefixCounters}, tx.scratch, nil)) {
 		return nil
 	}
 	db.index.Deleted(tx.deleted)
 	tx.unsynced, tx.asked, tx.deleted = !sync, tx.asked && !sync, 0
-	if !sync {
-		b.Close()
-		return nil
+	if sync {
+		tx.applied++
 	}
-	tx.applied++
 	return b
 }
 

@@ -26,6 +26,8 @@ type Index struct {
 	scheduler scheduler
 	upkeep    upkeep
 	unsynced  atomic.Bool // Commit has applied a batch without sync
+	yield     atomic.Bool // see yieldingComparer
+	queued    atomic.Pointer[queuedBatch]
 
 	options   *pebble.Options // of the store
 	tempFiles atomic.Int64    // ever made
@@ -77,6 +79,9 @@ func (x *Index) open(fs vfs.FS, o IndexOptions) error {
 		po = *o.Pebble
 	}
 	po.FS, po.ReadOnly = fs, x.readOnly
+	if po.Comparer == nil {
+		po.Comparer = x.yieldingComparer()
+	}
 	x.options = &po
 	x.upkeep.init()
 	if err := x.openStore(&po); err != nil {
@@ -148,11 +153,17 @@ func (x *Index) Stage(b *pebble.Batch) error { return x.apply(b, pebble.NoSync) 
 // Apply is the first half of Commit with sync: the batch can be read when it returns.
 // Unless it fails, Wait must follow. Calls of Apply may overlap earlier waits.
 func (x *Index) Apply(b *pebble.Batch) error {
+	x.AwaitQueued()
+	return x.applyAndLog(b)
+}
+
+func (x *Index) applyAndLog(b *pebble.Batch) error {
 	if err := x.throttle(); err != nil {
 		return err
 	}
 	x.wrote(b.Len())
 	x.claimLog(b)
+	x.yield.Store(b.Count() >= yieldRecords)
 	err := x.stopOn(x.DB.ApplyNoSyncWait(b, pebble.Sync))
 	if err != nil {
 		x.releaseLog(b)
@@ -170,6 +181,7 @@ func (x *Index) Wait(b *pebble.Batch) error {
 }
 
 func (x *Index) apply(b *pebble.Batch, o *pebble.WriteOptions) error {
+	x.AwaitQueued()
 	if err := x.throttle(); err != nil {
 		return err
 	}
@@ -194,6 +206,7 @@ func (x *Index) stopOn(err error) error {
 
 // Sync makes all batches durable that were committed before.
 func (x *Index) Sync() error {
+	x.AwaitQueued()
 	if err := x.mustPrepare(); err != nil {
 		return err
 	}
@@ -217,6 +230,7 @@ func (x *Index) Abort() {
 // be closed before. The volume stays open.
 func (x *Index) Close(ctx context.Context) error {
 	defer context.AfterFunc(ctx, x.Abort)()
+	x.AwaitQueued()
 	if x.fs != nil {
 		x.fs.closing.Store(true)
 	}

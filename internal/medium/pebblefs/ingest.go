@@ -82,6 +82,7 @@ func (t *Table) Ingest(ctx context.Context) error {
 	defer t.index.upkeep.wake()
 	err := t.writer.Close()
 	if err == nil {
+		t.index.AwaitQueued()
 		err = t.index.DB.Ingest(ctx, []string{t.file.name})
 	}
 	if err != nil {
