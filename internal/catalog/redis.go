@@ -25,12 +25,14 @@ func (s *Session) SetSentinel(ctx context.Context, gateway Sentinel) error {
 	return s.record(ctx, func(p *Process) { p.Sentinel = gateway })
 }
 
-// RedisPort reserves a TCP port for one database name at all servers. It is never changed or
-// removed, because clients remember addresses for as long as they like.
+// RedisPort reserves a TCP port for one database name at all servers. It outlasts the database, because
+// clients remember addresses, until another name needs the port.
 type RedisPort struct {
 	Port int    `json:"port"`
 	Name string `json:"name"` // Name is as SELECT takes it, so db0 is each user's own.
 	User string `json:"user"` // User is who asked for it.
+
+	Revision int64 `json:"-"` // Revision is that of the catalog when the port was reserved.
 }
 
 // RedisPorts returns all reservations, ordered by port.
@@ -38,7 +40,7 @@ func (c *Catalog) RedisPorts(ctx context.Context) ([]RedisPort, error) {
 	kvs, _, err := c.scan(ctx, redisPortPrefix, "", 0)
 	ports := make([]RedisPort, len(kvs))
 	for i := 0; i < len(kvs) && err == nil; i++ {
-		err = decode(kvs[i], &ports[i])
+		ports[i], err = decodeRedisPort(kvs[i])
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list the ports of databases: %w", err)
@@ -46,19 +48,45 @@ func (c *Catalog) RedisPorts(ctx context.Context) ([]RedisPort, error) {
 	return ports, nil
 }
 
-// ReserveRedisPort stores p unless its port is reserved already, and returns the reservation that holds.
-func (c *Catalog) ReserveRedisPort(ctx context.Context, p RedisPort) (RedisPort, error) {
+// RedisPort returns the reservation of a port, which is zero if there is none.
+func (c *Catalog) RedisPort(ctx context.Context, port int) (RedisPort, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	w, key := c.mark(), redisPortPrefix+hex8(uint32(p.Port))
-	res, ok, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: key}}, Then: []Op{{Key: key, Value: encode(w, p)}}, Read: []string{key}})
+	got, err := c.read(ctx, redisPortKey(port))
+	if err != nil {
+		return RedisPort{}, fmt.Errorf("look up port %d: %w", port, err)
+	}
+	return decodeRedisPort(got[0])
+}
+
+// ReserveRedisPort stores p in place of old, which is zero for a free port, and returns the reservation that
+// holds. It changes nothing if old has been replaced, or if a medium has old's name.
+func (c *Catalog) ReserveRedisPort(ctx context.Context, p, old RedisPort) (RedisPort, error) {
+	ctx, done := bound(ctx)
+	defer done()
+	w, key := c.mark(), redisPortKey(p.Port)
+	conditions := []Cmp{{Key: key, Rev: old.Revision}}
+	if old.Name != "" {
+		conditions = append(conditions, Cmp{Key: nameKey(old.Name)})
+	}
+	res, ok, err := c.commit(ctx, w, Txn{If: conditions, Then: []Op{{Key: key, Value: encode(w, p)}}, Read: []string{key}})
 	if err == nil && !ok {
-		err = decode(res.Got[0], &p)
+		p, err = decodeRedisPort(res.Got[0])
 	}
 	if err != nil {
-		return RedisPort{}, fmt.Errorf("reserve port %d: %w", p.Port, err)
+		return RedisPort{}, fmt.Errorf("reserve a port: %w", err)
 	}
 	return p, nil
+}
+
+func redisPortKey(port int) string { return redisPortPrefix + hex8(uint32(port)) }
+
+func decodeRedisPort(kv KeyValue) (p RedisPort, err error) {
+	if kv.Mod != 0 {
+		err = decode(kv, &p)
+	}
+	p.Revision = kv.Mod
+	return p, err
 }
 
 // WatchDatabases calls changed at its start, and then whenever a database may have got a primary

@@ -3,7 +3,6 @@ package route
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -130,7 +129,7 @@ func (rt *Router) followTo(ctx context.Context, h *mediaset.Handle, member strin
 	defer cancel()
 	rec := h.Medium().Info()
 	to, ok := controller.FollowTarget(rt.cat.State(), rt.session().ID(), member, rec)
-	if !ok || !reopensEasily(h) || rt.maySplitDatabases(ctx, rec) {
+	if !ok || !reopensEasily(h) {
 		return false
 	}
 	_, err := rt.move(ctx, rec, to, "followed its clients", func() error { return h.HandOverTransparently(ctx, to.ID) })
@@ -140,28 +139,6 @@ func (rt *Router) followTo(ctx context.Context, h *mediaset.Handle, member strin
 		rt.log.Warn("medium not handed over to its clients' server", "medium", rec.ID, "to", to.Host, "err", err)
 	}
 	return rt.volumes.Lookup(rec.ID) != h
-}
-
-// maySplitDatabases reports whether a medium is a database, and another one is open here or could open here. A
-// transaction may need both at one primary at any time. Owners do not matter, because root can use all databases.
-func (rt *Router) maySplitDatabases(ctx context.Context, rec catalog.Medium) bool {
-	if rec.Kind != catalog.KindDB {
-		return false
-	}
-	isOther := func(m catalog.Medium) bool { return m.Kind == catalog.KindDB && m.ID != rec.ID }
-	if slices.ContainsFunc(rt.volumes.Handles(), func(h *mediaset.Handle) bool { return isOther(h.Medium().Info()) }) {
-		return true // This saves reading the catalog.
-	}
-	var others []atoll.MediumID
-	err := rt.cat.EachMedium(ctx, "", func(m catalog.Medium) {
-		if isOther(m) {
-			others = append(others, m.ID)
-		}
-	})
-	return err != nil || slices.ContainsFunc(others, func(id atoll.MediumID) bool {
-		remote, err := rt.OwnerOf(ctx, id)
-		return err != nil || remote == nil
-	})
 }
 
 // reopensEasily reports whether a medium can write now, and a successor has space for a new segment in each lane.

@@ -123,27 +123,27 @@ func TestMovedAndPinnedMediaStay(t *testing.T) {
 	eventually(t, "the volume follows without its pin", func() bool { return isOpen(second, "pinned") })
 }
 
-// The first transaction across databases may come at any time, and its second database may be closed until then.
-func TestFollowingSplitsNoDatabases(t *testing.T) {
+// Each of two applications has a server and a database, until a transaction needs both databases.
+func TestDatabasesFollowSeparately(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
 	first, second := followingPair(t)
 	c := dialRedis(t, first)
 	c.Want("+OK", "SET key value")
-	succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "db1", Kind: "db"}))
-	controls := []string{"control1", "control2"}
-	for _, name := range controls {
-		create(t, first, name, "writeback")
-		dialNBD(t, first, name)
-	}
+	c.Want("+OK", "SELECT 1")
+	c.Want("+OK", "SET key other")
 	defer keepBusy(t, useDatabase(t, second))()
-	for _, name := range controls { // The database has had twice the time that these need.
-		stop := keepBusy(t, useVolume(t, second, name))
-		eventually(t, "a volume follows", func() bool { return isOpen(second, name) })
-		stop()
+	eventually(t, "db0 follows", func() bool { return isOpen(second, "db0") })
+	if !isOpen(first, "db1") {
+		t.Error("db1 has left its client")
 	}
-	if !isOpen(first, "db0") {
-		t.Error("db0 has left without db1")
+	c.Want("+OK", "MULTI")
+	for _, command := range []string{"GET key", "SELECT 0", "GET key"} {
+		c.Want("+QUEUED", command)
+	}
+	c.Want("*3", "EXEC")
+	for _, reply := range []string{"other", "+OK", "value"} {
+		c.Want(reply, "") // An empty line is no command.
 	}
 }
 

@@ -84,7 +84,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	o := resp.Options{Open: s.openOrRelay, Replace: s.replace, Swap: s.swap, Revisions: s.revisions, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
 		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
 	o.OlderServers = func() bool { return env.Catalog.State().Cluster.Level < catalog.LevelFieldExpiry }
-	o.Peek = s.peek
+	o.Peek, o.Colocate = s.peek, s.colocate
 	o.Origin = mediaset.Origin
 	o.Login, o.LoginOptional = s.redisLogin, l == nil || !l.Policy.Login && !s.cfg.Login
 	if l != nil && s.cfg.Ports != (PortRange{}) && l.Addr().Network() == "tcp" {

@@ -44,13 +44,15 @@ type database struct {
 
 func (s *Frontend) newTopology(l *listen.Listener) *topology {
 	_, port, _ := net.SplitHostPort(l.Addr().String())
-	return &topology{
+	t := &topology{
 		front: s,
 		self:  catalog.Sentinel{Addr: net.JoinHostPort(s.cfg.Host, port), TLS: l.Policy.TLS, Login: l.Policy.Login || s.cfg.Login},
 		ports: portSet{front: s, host: hostOf(s.cfg.Addr), opening: semaphore.NewWeighted(1)},
 
 		unanswered: make(chan struct{}, 1),
 	}
+	t.ports.databases = t.allDatabases
+	return t
 }
 
 // start opens the reserved ports and tells the other servers of this Sentinel, in the background until stop is called.

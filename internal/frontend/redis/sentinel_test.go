@@ -6,10 +6,15 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host/hosttest"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
@@ -92,7 +97,7 @@ func dialMaster(t *testing.T, master string) *redisClient {
 	return &redisClient{clienttest.NewRedis(t, conn)}
 }
 
-// A port keeps its name through a rename and a restart, and no other name gets it.
+// A port keeps its name through a rename and a restart, while other ports are free.
 func TestSentinelPortKeepsItsName(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -110,15 +115,94 @@ func TestSentinelPortKeepsItsName(t *testing.T) {
 	dialMaster(t, c.master("new")).want("first", "GET k")
 	stale.want("-ERR no such database", "SET k lost")
 	c.want("$-1", "GET k")
+	createNamed(t, s, "old", "")
 	if reply := c.master("db0"); !strings.Contains(reply, "widen --redis-ports") {
 		t.Errorf("a third name for two ports: %s", reply)
 	}
 	if reply := c.flat("SENTINEL masters"); !strings.HasPrefix(reply, "name new ip") {
 		t.Errorf("the masters that have ports: %s", reply)
 	}
-	createNamed(t, s, "old", "")
 	c.wantFlat(old, "SENTINEL get-master-addr-by-name old")
 	stale.want("$-1", "GET k")
+}
+
+// Names take the ports of removed databases, the oldest first. A connection keeps the name that it came for.
+func TestSentinelReusesPorts(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	s := start(t, sentinelConfig(t, unusedPorts(t, 3), "--disk", testDir(t)), server.Options{})
+	c, addr := dialRedis(t, s), map[string]string{}
+	for _, name := range []string{"kept", "a", "b"} {
+		createNamed(t, s, name, "")
+		addr[name] = c.master(name)
+	}
+	stale := dialMaster(t, addr["a"])
+	stale.want("+PONG", "PING")
+	for _, name := range []string{"b", "a"} {
+		clienttest.Succeeds(t)(s.Control().DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: name}))
+	}
+	createNamed(t, s, "new", "")
+	c.wantFlat(addr["a"], "SENTINEL get-master-addr-by-name new")
+	dialMaster(t, addr["a"]).want("+OK", "SET k new")
+	stale.want("-ERR no such database", "GET k")
+
+	// Another server gives b's port away, while this one still listens there.
+	cat := s.Env().Catalog
+	ports, err := cat.RedisPorts(t.Context())
+	clienttest.NoError(t, err)
+	for _, old := range ports {
+		now, err := cat.ReserveRedisPort(t.Context(), catalog.RedisPort{Port: old.Port, Name: "other"}, old)
+		if err != nil || (now.Name == "other") != (old.Name == "b") {
+			t.Errorf("the port of %s is now that of %s: %v", old.Name, now.Name, err)
+		}
+	}
+	createNamed(t, s, "other", "")
+	createNamed(t, s, "b", "")
+	if reply := c.master("b"); !strings.Contains(reply, "widen --redis-ports") {
+		t.Errorf("b is at %s", reply)
+	}
+	c.wantFlat(addr["b"], "SENTINEL get-master-addr-by-name other")
+}
+
+// go-redis closes its connections when the master moves, and repeats the commands that have no reply.
+func TestMoveRepeatsNoCommandOfGoRedis(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	from := start(t, sentinelConfig(t, unusedPorts(t, 2), "--disk", testDir(t)), server.Options{})
+	to := start(t, sentinelConfig(t, unusedPorts(t, 2), clienttest.GatewayFlags(t, from)...), server.Options{})
+	createNamed(t, from, "jobs", "")
+	for _, s := range []*server.Server{from, to} {
+		c := dialRedis(t, s)
+		eventually(t, "the other Sentinel", func() bool { return c.flat("SENTINEL sentinels jobs") != "*0" })
+	}
+	moveTo(t, from, "jobs", from)
+	client := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "jobs", SentinelAddrs: []string{from.RedisAddr()}, ReadTimeout: patience, MaxRetries: 20})
+	defer client.Close()
+	var done atomic.Bool
+	var calls atomic.Int64
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer done.Store(true)
+	for i := range 8 {
+		wg.Go(func() {
+			for want := int64(1); !done.Load(); want++ {
+				if got, err := client.Incr(t.Context(), fmt.Sprint(i)).Result(); got != want {
+					t.Errorf("INCR number %d gives %d: %v", want, got, err)
+					return
+				}
+				calls.Add(1)
+			}
+		})
+	}
+	for moves := 0; ; moves++ {
+		before := calls.Load()
+		eventually(t, "further writes", func() bool { return calls.Load() > before+200 || t.Failed() })
+		if moves == 4 {
+			return
+		}
+		moveTo(t, from, "jobs", to)
+		from, to = to, from
+	}
 }
 
 // Two servers of one machine share a range of ports, and a third is no Sentinel.

@@ -80,7 +80,7 @@ func (c *conn) quit(_ *db.Tx, _ [][]byte) {
 func (c *conn) reset(_ *db.Tx, _ [][]byte) {
 	c.endTracking()
 	c.leaveFar()
-	c.multi, c.watched = nil, nil
+	c.multi, c.watched, c.watchedIn = nil, nil, nil
 	c.unsubscribe()
 	c.endMonitor()
 	c.proto, c.name, c.mute = 2, "", muting{}

@@ -151,6 +151,9 @@ func (c *conn) call(cmd *command, a [][]byte) {
 		c.fail("ERR " + strings.ToUpper(cmd.name) + " inside MULTI is not allowed")
 		return
 	}
+	if cmd.name == "watch" {
+		c.noteWatch()
+	}
 	if c.far != nil && c.long.came != nil {
 		c.fail(msgDraftLost)
 		return
@@ -185,7 +188,10 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	}
 	c.uses(d)
 	c.countRequest(c.db)
-	c.wrote = c.wrote || need != reads
+	if need != reads {
+		c.wrote = true
+		c.l.round.writes++
+	}
 	if c.l.s.events != "" {
 		c.listen(tx, d)
 	}
@@ -372,6 +378,8 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 	c.await(c.dbName, create, again, func(err error) {
 		there := errors.As(err, new(*Elsewhere))
 		switch {
+		case there && c.repeatsAtSwitch():
+			c.redirectOr(func() { c.goFar(create, again, c.err) })
 		case there && !c.relayed:
 			c.goFar(create, again, c.err)
 		case there, c.relayed && errors.Is(err, atoll.ErrClosed): // the other server is to look for it

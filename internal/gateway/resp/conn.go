@@ -101,6 +101,8 @@ type conn struct {
 	master     string // master is the database whose port the client came to (sentinel.go).
 	redirected bool   // redirected closes the connection between two commands (switchmaster.go).
 
+	watchedIn []string // The client has sent WATCH in these databases (colocate.go).
+
 	origin string // This names the server that forwards the client, if one does.
 
 	stopLoginWatch func() bool // It is nil unless a login can end the connection.
@@ -201,7 +203,10 @@ func (c *conn) feed(data []byte) bool {
 		return false
 	}
 	c.fetched = false
-	for len(data) > 0 && !c.stopped() {
+	for prefetched := 1; len(data) > 0 && !c.stopped(); prefetched-- { // The first command takes the turn.
+		if prefetched == 0 {
+			prefetched = c.prefetch(data)
+		}
 		args, n, err := p.next(data)
 		if err != nil && c.far != nil && len(c.far.starts) > 0 { // the replies come first
 			if err != errMore {

@@ -8,7 +8,8 @@
 // in turns of their databases, makes all changes durable together, and only then
 // sends the replies, one write for each connection. That is what Redis does with
 // appendfsync always, and keeps the work for a command small. A round that has written
-// stays open for up to a millisecond while clients of the round before keep coming.
+// stays open for up to 2 ms while clients of the round before keep coming. One with hundreds of writes is
+// committed while the next runs (pipelines.go).
 //
 // What would keep the others waiting (opening a database, checking a password, reading
 // from a disk what the next requests ask for) happens in goroutines of its own, while the

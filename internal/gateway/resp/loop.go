@@ -22,8 +22,9 @@ const (
 	partAfter = 2 * time.Millisecond // a round that takes longer to be durable leaves the loop
 	syncLimit = 30 * time.Second     // and after this the clients are told that nobody knows
 
-	gatherFor = time.Millisecond      // how long a round may stay open for more clients
-	gatherGap = 50 * time.Microsecond // and how long without any coming
+	gatherFor  = 2 * time.Millisecond  // how long a round may stay open for more clients
+	forwardFor = time.Millisecond      // and requests to a remote primary may wait for more
+	gatherGap  = 50 * time.Microsecond // and how long without any coming; up to 4 times that where syncs are slow
 )
 
 // loop serves connections in rounds. Fields are used by the goroutine that leads.
@@ -36,6 +37,9 @@ type loop struct {
 	conns map[int]*conn
 	again []*conn // have more input than they could use in their last round
 	round *round
+
+	overlapped int    // overlapped counts the writes of the rounds that finishApart waits for.
+	scout      parser // scout reads ahead for prefetch.
 
 	unflushed []*mux.Link // The loop has queued bytes on these links.
 	gathering bool        // Those bytes include a request that should wait for others (gatherForwarded).
@@ -82,6 +86,8 @@ type loop struct {
 type round struct {
 	conns []*conn
 	marks []mark
+	// writes counts the commands that may have changed something.
+	writes int
 }
 
 type mark struct {
@@ -196,6 +202,7 @@ func (l *loop) attend(events []unix.EpollEvent) {
 			l.runPosted()
 		} else if c := l.conns[int(e.Fd)]; c != nil && c.age == e.Pad {
 			c.ready(e.Events)
+			l.overlapFullRound()
 		}
 	}
 }
@@ -204,12 +211,12 @@ func (l *loop) attend(events []unix.EpollEvent) {
 // as they keep coming. Else busy clients fall into two halves that each wait for the other's sync
 // before their own. A client that is alone waits for nobody.
 func (l *loop) gather(events []unix.EpollEvent) {
-	for l.awaits() && time.Since(l.now) < l.patience {
+	for l.awaits(gatherFor) && time.Since(l.now) < l.patience {
 		l.leave()
 		if !slices.ContainsFunc(l.round.marks, func(m mark) bool { return !m.db.Durable(m.m) }) {
 			break
 		}
-		if !l.attendMore(events) {
+		if !l.attendMore(events, min(max(l.patience/8, gatherGap), 4*gatherGap)) {
 			break
 		}
 		l.flushLinks()
@@ -219,28 +226,28 @@ func (l *loop) gather(events []unix.EpollEvent) {
 // gatherForwarded is gather for requests to a remote primary. Writes then share a sync there, and single
 // reads share a round trip. Pipelines of reads gain nothing by it.
 func (l *loop) gatherForwarded(events []unix.EpollEvent) {
-	for l.gathering && len(l.round.conns) == 0 && l.awaits() && time.Since(l.now) < gatherFor {
-		if !l.attendMore(events) {
+	for l.gathering && len(l.round.conns) == 0 && l.awaits(forwardFor) && time.Since(l.now) < forwardFor {
+		if !l.attendMore(events, gatherGap) {
 			break
 		}
 	}
 	l.flushLinks()
 }
 
-// attendMore attends to further events. It returns false if there is none for gatherGap.
-func (l *loop) attendMore(events []unix.EpollEvent) bool {
+// attendMore attends to further events. It returns false if there is none for a gap.
+func (l *loop) attendMore(events []unix.EpollEvent, gap time.Duration) bool {
 	if n, _ := unix.EpollWait(l.epoll, events, 0); n > 0 { // The method lead will see an error too.
 		l.attend(events[:n])
 		return true
 	}
-	gap := unix.NsecToTimespec(int64(gatherGap))
-	n, _ := unix.Ppoll([]unix.PollFd{{Fd: int32(l.epoll), Events: unix.POLLIN}}, &gap, nil)
+	timeout := unix.NsecToTimespec(int64(gap))
+	n, _ := unix.Ppoll([]unix.PollFd{{Fd: int32(l.epoll), Events: unix.POLLIN}}, &timeout, nil)
 	return n > 0
 }
 
-// awaits reports whether a client that was just answered has not come again.
-func (l *loop) awaits() bool {
-	return l.now.Sub(l.answeredAt) < gatherFor && slices.ContainsFunc(l.answered, func(c *conn) bool { return !c.in && !c.stopped() })
+// awaits reports whether a client that was answered within some time has not come again.
+func (l *loop) awaits(within time.Duration) bool {
+	return l.now.Sub(l.answeredAt) < within && slices.ContainsFunc(l.answered, func(c *conn) bool { return !c.in && !c.stopped() })
 }
 
 func (l *loop) runPosted() {
@@ -392,7 +399,7 @@ func (l *loop) finish() bool {
 	l.noteOwed()
 	r := l.round
 	if len(r.conns) == 0 {
-		r.marks = r.marks[:0]
+		r.marks, r.writes = r.marks[:0], 0
 		return true
 	}
 	var open []mark
@@ -405,7 +412,7 @@ func (l *loop) finish() bool {
 		l.reply(r)
 		return true
 	}
-	if len(open) > 1 || len(r.marks) > 1 {
+	if len(open) > 1 || len(r.marks) > 1 || l.overlaps(r) {
 		l.finishApart(r, open)
 		return true
 	}
@@ -481,9 +488,14 @@ func (l *loop) finishApart(r *round, open []mark) {
 		g.conns = append(g.conns, c)
 	}
 	for _, g := range groups {
+		writes := r.writes / len(groups)
+		l.overlapped += writes
 		l.wg.Go(func() {
 			err := wait(g.marks)
-			l.post(func() { l.back(g, err) })
+			l.post(func() {
+				l.overlapped -= writes
+				l.back(g, err)
+			})
 		})
 	}
 }
@@ -543,6 +555,6 @@ func (l *loop) reply(r *round) {
 	l.answered, l.answeredAt = append(l.answered, r.conns...), time.Now()
 	if r == l.round {
 		clear(r.conns)
-		r.conns, r.marks = r.conns[:0], r.marks[:0]
+		r.conns, r.marks, r.writes = r.conns[:0], r.marks[:0], 0
 	}
 }

@@ -29,6 +29,9 @@ type multi struct {
 	rerouted bool     // see refuseSplit
 	abort    error    // why what has run of it is to be taken back
 
+	watchedIn []string // These databases had a WATCH before EXEC.
+	colocated bool     // colocate has been called for it.
+
 	postponed  []postponed
 	replyBytes int // of EXEC, without theirs
 }
@@ -101,7 +104,7 @@ func (c *conn) forget() {
 	if c.far != nil && c.far.watching {
 		c.leaveFar()
 	}
-	c.watched = nil
+	c.watched, c.watchedIn = nil, nil
 }
 
 func (c *conn) exec(_ *db.Tx, a [][]byte) {
@@ -118,6 +121,10 @@ func (c *conn) exec(_ *db.Tx, a [][]byte) {
 	}
 	if c.tracker != nil {
 		c.tracker.caching = m.caching
+	}
+	m.watchedIn, c.watchedIn = append(m.watchedIn, c.watchedIn...), nil
+	if c.lostWatchElsewhere() && c.colocate(func(error) { c.exec(nil, a) }) { // The client's next try can then succeed.
+		return
 	}
 	if c.far != nil {
 		c.execRemote()

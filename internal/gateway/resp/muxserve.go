@@ -69,6 +69,7 @@ func (c *conn) streamReady() {
 	}
 	if !c.closed {
 		c.ready(events)
+		c.l.overlapFullRound()
 	}
 }
 

@@ -24,7 +24,8 @@ func (q queued) runsAtBoth() bool {
 }
 
 // refuseSplit ends a transaction if one of its other databases cannot be opened here. If that is
-// because it has a remote primary, it first tries at the primary of the selected database.
+// because it has a remote primary, it first tries at the primary of the selected database, which then
+// has them moved together.
 func (c *conn) refuseSplit(err error, again func()) {
 	switch m := c.multi; {
 	case !errors.As(err, new(*Elsewhere)):
@@ -33,9 +34,9 @@ func (c *conn) refuseSplit(err error, again func()) {
 		m.rerouted = true
 		c.leaveFar()
 		c.goFar(false, again, c.refuseMulti)
-	default:
+	case !c.colocate(func(err error) { c.execColocated(err, again) }):
 		c.endMulti()
-		c.fail("EXECABORT a transaction can use only databases that have the same primary as the selected one")
+		c.fail(msgSplit)
 	}
 }
 

@@ -61,6 +61,9 @@ type Options struct {
 	// primary of the first. After an error other than ErrUnknownOutcome they are as they were. Without
 	// Swap, SWAPDB is refused.
 	Swap func(ctx context.Context, user, first, second string) error
+	// Colocate moves some databases of a user to one primary. Without it, a transaction is refused if its
+	// databases have several.
+	Colocate func(ctx context.Context, user string, names []string) error
 	// Revisions returns a number for each name of a user's databases, as of one moment. It is 0 for a
 	// missing one, and changes whenever the name is given to a database. It may be nil without Swap.
 	Revisions func(ctx context.Context, user string, names []string) ([]int64, error)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"maps"
+	"strings"
 	"sync"
 	"time"
 
@@ -43,6 +45,9 @@ type masterState struct {
 	nextCheck    time.Time // nextCheck is when followPrimary may look again.
 	redirected   Master    // redirected is where clients were last sent.
 	redirectedAt time.Time
+
+	refused   Master // refused is the primary for which redirectOr has last closed connections.
+	refusedAt time.Time
 }
 
 func (s *Server) masterState(user, name string) *masterState {
@@ -70,6 +75,9 @@ func (s *Server) locate(user string, find lookup) ([]Master, error) {
 			if known := s.masterState(user, m.Name); begun.After(known.lookedUp) && (!m.Provisional || known.addr == "") {
 				if known.addr != "" && known.addr != m.Addr {
 					s.hub(user).announce(known.addr, m)
+				}
+				if known.addr != m.Addr { // The port may have been that of a removed database.
+					maps.DeleteFunc(s.switches.masters, func(key alias, old *masterState) bool { return old.addr == m.Addr && key.name != m.Name })
 				}
 				known.addr, known.lookedUp = m.Addr, begun
 			}
@@ -198,6 +206,36 @@ func (c *conn) followPrimary() {
 			s.l.post(func() { s.redirect(user, found[0]) })
 		}
 	})
+}
+
+// repeatsAtSwitch reports whether the client is go-redis in Sentinel mode. When that learns of a new master, it
+// closes its connections to the old one, and sends their unanswered commands again.
+func (c *conn) repeatsAtSwitch() bool {
+	return c.master != "" && c.master == c.dbName && strings.HasPrefix(c.library.name, "go-redis")
+}
+
+// redirectOr closes the connection without running its command if Sentinels have just begun to name a remote
+// primary. A client that comes later has been sent here by its Sentinel, so forward runs.
+func (c *conn) redirectOr(forward func()) {
+	s, user, name := c.l.s, c.user, c.master
+	c.leaveFor(func() func() {
+		found, _ := s.locate(user, s.byName(name))
+		return func() {
+			if c.half || len(found) == 1 && found[0].RemotePrimary && s.masterState(user, name).refuses(found[0]) {
+				c.leave()
+			} else {
+				forward()
+			}
+		}
+	})
+}
+
+// refuses reports whether redirectPause has not passed since it was first called with this primary.
+func (m *masterState) refuses(to Master) bool {
+	if m.refused != to {
+		m.refused, m.refusedAt = to, time.Now()
+	}
+	return time.Since(m.refusedAt) < redirectPause
 }
 
 // redirect disconnects a user's clients of a master. It seldom does so twice in an epoch: a client that
