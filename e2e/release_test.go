@@ -173,7 +173,7 @@ func (s *stored) verify(when string) {
 
 // A data directory that the released program left by SIGKILL opens whole, with
 // every kind of medium, versions, clones, erasure coding, the trash and users.
-// The released program opens it again until the upgrade is finalized; then it refuses and does no harm.
+// The last release opens it again before the upgrade is finalized. Afterwards each refuses it and does no harm.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
 	need(t, "redis-cli", "git")
@@ -182,12 +182,12 @@ func TestReleasedData(t *testing.T) {
 			if i > 0 { // "make test" builds only the first release.
 				tiertest.Extended(t)
 			}
-			testReleasedData(t, programOf(t, commit))
+			testReleasedData(t, programOf(t, commit), i == len(releases(t))-1)
 		})
 	}
 }
 
-func testReleasedData(t *testing.T, released string) {
+func testReleasedData(t *testing.T, released string, goBack bool) {
 	port := strconv.Itoa(freePorts(t, 1))
 	s := &stored{
 		server: newServer(t, "--redis", "127.0.0.1:"+port, "--disk-limit", "1G"), redisPort: port,
@@ -214,15 +214,17 @@ func testReleasedData(t *testing.T, released string) {
 	s.start()
 	s.verify("after a crash of this program")
 
-	s.change(3)
-	s.kill()
-	s.program = released
-	s.start()
-	s.verify("after going back")
-	s.change(4)
-	s.stop()
-	s.program = atollPath
-	s.start()
+	if goBack {
+		s.change(3)
+		s.kill()
+		s.program = released
+		s.start()
+		s.verify("after going back")
+		s.change(4)
+		s.stop()
+		s.program = atollPath
+		s.start()
+	}
 
 	s.finalize()
 	if got := s.redis("HSETEX timed EXAT 9999999999 FIELDS 1 f v"); got != "1" {

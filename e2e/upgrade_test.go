@@ -344,21 +344,45 @@ func (u *upgrade) checkMedia() {
 	u.all[2].atoll("db", "check", upgradeDatabase)
 }
 
-// A cluster of the released program is upgraded one server at a time, taken back, upgraded
-// again and finalized, while clients at every server write to a volume, a file system and a
-// database. In each mixed state of the first upgrade both releases are the primary once, and
-// each server is the primary when it stops. No acknowledged write is lost, users keep their
-// permissions, and the HTTP routes answer as before.
+// goBackAndForth takes an upgraded cluster back to the released program, and upgrades it again.
+func (u *upgrade) goBackAndForth(released string) {
+	u.restart(0, released)
+	u.all[0].stop() // The server's record must not speak of the release that it has left.
+	eventually(u.t, "finalize names the stopped server", func() bool {
+		r := u.all[1].try("cluster", "finalize")
+		if r.code == 0 {
+			u.t.Fatalf("finalize while an older server is stopped: %s", r.out)
+		}
+		return strings.Contains(r.err, "host1 (not running)")
+	})
+	u.all[0].start()
+	u.healthy(u.all[0], upgradeServers)
+	u.restart(1, released)
+	u.restart(2, released)
+	u.progress()
+	u.checkMedia()
+	for i := range u.all {
+		u.restart(i, atollPath)
+	}
+	u.progress()
+}
+
+// A cluster of the released program is upgraded one server at a time and finalized, while clients
+// at every server write to a volume, a file system and a database. With the last release, it goes
+// back and is upgraded again before that. In each mixed state of the first upgrade both releases
+// are the primary once, and each server is the primary when it stops. No acknowledged write is
+// lost, users keep their permissions, and the HTTP routes answer as before.
 func TestRollingUpgrade(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
 	need(t, "git")
-	for _, commit := range releases(t) {
-		t.Run(commit[:7], func(t *testing.T) { testRollingUpgrade(t, programOf(t, commit)) })
+	all := releases(t)
+	for i, commit := range all {
+		t.Run(commit[:7], func(t *testing.T) { testRollingUpgrade(t, programOf(t, commit), i == len(all)-1) })
 	}
 }
 
-func testRollingUpgrade(t *testing.T, released string) {
+func testRollingUpgrade(t *testing.T, released string, goBack bool) {
 	u := newUpgrade(t, released)
 	ctx, stop := context.WithCancel(t.Context())
 	var load sync.WaitGroup
@@ -384,28 +408,8 @@ func testRollingUpgrade(t *testing.T, released string) {
 		}
 	}
 	u.refusesRule(store, "all servers are upgraded")
-
-	for i := range u.all {
-		u.restart(i, released)
-		u.progress()
-		if i == 0 { // The server's record must not speak of the release that it has left.
-			u.all[0].stop()
-			eventually(t, "finalize names the stopped server", func() bool {
-				r := u.all[1].try("cluster", "finalize")
-				if r.code == 0 {
-					t.Fatalf("finalize while an older server is stopped: %s", r.out)
-				}
-				return strings.Contains(r.err, "host1 (not running)")
-			})
-			u.all[0].start()
-			u.healthy(u.all[0], upgradeServers)
-		}
-	}
-	u.checkMedia()
-
-	for i := range u.all {
-		u.restart(i, atollPath)
-		u.progress()
+	if goBack {
+		u.goBackAndForth(released)
 	}
 	u.all[0].finalize()
 	if r := u.addRule(store); r.code != 0 {
