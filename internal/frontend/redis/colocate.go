@@ -27,8 +27,8 @@ func (s *Frontend) colocate(ctx context.Context, user string, names []string) er
 	}
 }
 
-// tryColocate moves databases to that of their primaries which has the lowest id. So transactions whose
-// databases overlap cannot pull one back and forth.
+// tryColocate moves databases to that of their primaries which has the lowest id, so that transactions whose
+// databases overlap do not pull one back and forth. If that server does not take them, it tries the next.
 func (s *Frontend) tryColocate(ctx context.Context, user string, names []string) error {
 	primaries := map[string]string{} // A closed database has the empty id.
 	var servers []string
@@ -47,10 +47,19 @@ func (s *Frontend) tryColocate(ctx context.Context, user string, names []string)
 			servers = append(servers, id)
 		}
 	}
-	if len(servers) == 0 {
-		return nil
+	slices.Sort(servers)
+	var err error
+	for _, to := range slices.Compact(servers) {
+		if err = s.moveAll(ctx, primaries, to); err == nil {
+			break
+		}
 	}
-	root, to := s.env.Control.As(auth.Principal{Name: catalog.Root, Admin: true}), slices.Min(servers) // Find has authorized the user.
+	return err
+}
+
+// moveAll moves databases to a server, and updates their primaries. The caller has authorized the user.
+func (s *Frontend) moveAll(ctx context.Context, primaries map[string]string, to string) error {
+	root := s.env.Control.As(auth.Principal{Name: catalog.Root, Admin: true})
 	for name, primary := range primaries {
 		if primary == to {
 			continue
@@ -58,6 +67,7 @@ func (s *Frontend) tryColocate(ctx context.Context, user string, names []string)
 		if _, err := root.MoveVolume(ctx, &atollv1.MoveVolumeRequest{Name: name, To: to}); err != nil {
 			return err
 		}
+		primaries[name] = to
 	}
 	return nil
 }

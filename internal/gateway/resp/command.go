@@ -379,16 +379,19 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 		there := errors.As(err, new(*Elsewhere))
 		switch {
 		case there && c.repeatsAtSwitch():
-			c.redirectOr(func() { c.goFar(create, again, c.err) })
+			c.redirectOr(func() { c.goFar(create, again, c.refuseOpening) })
 		case there && !c.relayed:
-			c.goFar(create, again, c.err)
+			c.goFar(create, again, c.refuseOpening)
 		case there, c.relayed && errors.Is(err, atoll.ErrClosed): // the other server is to look for it
 			c.fail(movedOn)
 			c.leave()
 		case !create && errors.Is(err, atoll.ErrNoSpace): // OOM is for what would add data
+			if c.multi != nil {
+				c.endMulti()
+			}
 			c.fail("TRYAGAIN the database cannot be opened: " + err.Error())
 		default:
-			c.err(err)
+			c.refuseOpening(err)
 		}
 	})
 	return false

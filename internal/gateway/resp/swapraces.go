@@ -67,11 +67,11 @@ func (c *conn) checkVersion(again func(), a [][]byte) {
 			c.versionOf = o.VersionOf
 		}
 		again()
-	}, c.refuseVersion)
+	}, c.refuseOpening)
 }
 
-// refuseVersion answers a command, which may be EXEC, whose version cannot be opened.
-func (c *conn) refuseVersion(err error) {
+// refuseOpening answers a command, which may be EXEC, whose database or version cannot be opened.
+func (c *conn) refuseOpening(err error) {
 	if c.multi != nil {
 		c.endMulti()
 	}

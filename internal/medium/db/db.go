@@ -239,7 +239,8 @@ func (db *DB) commit() {
 // enqueue is apply with sync. For a batch of many records it also returns a function that the caller must
 // call after the turn, so that the next turns run while Pebble enters those records.
 func (tx *Tx) enqueue() (b *pebble.Batch, apply func() error) {
-	if len(tx.dirty) < queueRecords || tx.cleared || tx.size-tx.appliedSize > maxQueuedBytes {
+	worthwhile := len(tx.dirty) >= queueRecords && tx.size-tx.appliedSize <= maxQueuedBytes
+	if !worthwhile || tx.cleared || tx.db.index.MayStall() {
 		return tx.apply(true), nil
 	}
 	if tx.writes == nil {

@@ -26,7 +26,6 @@ type Index struct {
 	scheduler scheduler
 	upkeep    upkeep
 	unsynced  atomic.Bool // Commit has applied a batch without sync
-	yield     atomic.Bool // see yieldingComparer
 	queued    atomic.Pointer[queuedBatch]
 
 	options   *pebble.Options // of the store
@@ -79,9 +78,6 @@ func (x *Index) open(fs vfs.FS, o IndexOptions) error {
 		po = *o.Pebble
 	}
 	po.FS, po.ReadOnly = fs, x.readOnly
-	if po.Comparer == nil {
-		po.Comparer = x.yieldingComparer()
-	}
 	x.options = &po
 	x.upkeep.init()
 	if err := x.openStore(&po); err != nil {
@@ -154,16 +150,18 @@ func (x *Index) Stage(b *pebble.Batch) error { return x.apply(b, pebble.NoSync) 
 // Unless it fails, Wait must follow. Calls of Apply may overlap earlier waits.
 func (x *Index) Apply(b *pebble.Batch) error {
 	x.AwaitQueued()
+	if err := x.throttle(); err != nil {
+		return err
+	}
 	return x.applyAndLog(b)
 }
 
 func (x *Index) applyAndLog(b *pebble.Batch) error {
-	if err := x.throttle(); err != nil {
+	if err := x.Err(); err != nil {
 		return err
 	}
 	x.wrote(b.Len())
 	x.claimLog(b)
-	x.yield.Store(b.Count() >= yieldRecords)
 	err := x.stopOn(x.DB.ApplyNoSyncWait(b, pebble.Sync))
 	if err != nil {
 		x.releaseLog(b)

@@ -18,7 +18,11 @@ type queuedBatch struct {
 	done  chan struct{}
 }
 
-// Enqueue orders a batch before all later reads and writes, and returns the function that calls Apply for it.
+// MayStall reports whether a batch could have to wait for a flush or a compaction. It must not be queued then,
+// because readers would wait with it.
+func (x *Index) MayStall() bool { return x.upkeep.stall.Load() != nil || x.upkeep.flushing.Load() }
+
+// Enqueue orders a batch before all later reads and writes, and returns the function that applies it, as Apply does.
 // That function must be called once, and before the next Enqueue. Only DB.Get can miss the batch meanwhile.
 func (x *Index) Enqueue(b *pebble.Batch) (apply func() error) {
 	q := &queuedBatch{since: time.Now(), done: make(chan struct{})}

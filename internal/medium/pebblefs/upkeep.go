@@ -49,6 +49,7 @@ type upkeep struct {
 	warned   atomic.Int64                  // warned is when a background error was last logged, in Unix nanoseconds.
 
 	postponed atomic.Bool // Compactions are postponed (ingest.go).
+	flushing  atomic.Bool // A memtable is being flushed, or will be again.
 
 	reclaim reclaimer
 }
@@ -69,7 +70,11 @@ func (u *upkeep) wake() {
 func (x *Index) listener() *pebble.EventListener {
 	u := &x.upkeep
 	return &pebble.EventListener{
-		FlushEnd:         func(pebble.FlushInfo) { u.wake() },
+		FlushBegin: func(pebble.FlushInfo) { u.flushing.Store(true) },
+		FlushEnd: func(info pebble.FlushInfo) {
+			u.flushing.Store(info.Err != nil)
+			u.wake()
+		},
 		TableStatsLoaded: func(pebble.TableStatsInfo) { u.wake() },
 		CompactionEnd: func(info pebble.CompactionInfo) {
 			if info.Err == nil {
