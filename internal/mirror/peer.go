@@ -51,7 +51,7 @@ func parseAddresses(address string) ([]string, error) {
 }
 
 // login reads a remote's credential and the CA that its servers must show. No error quotes the credential.
-func login(r catalog.Remote) (cred api.Credential, conf *tls.Config, err error) {
+func login(r catalog.Remote, addresses []string) (cred api.Credential, conf *tls.Config, err error) {
 	const forms = `want the file "credential" of the other cluster's server, or a line USER:PASSWORD of an administrator there`
 	if r.CredentialsFile == "" {
 		return cred, nil, fmt.Errorf("no --credentials-file; %s: %w", forms, atoll.ErrInvalid)
@@ -72,7 +72,11 @@ func login(r catalog.Remote) (cred api.Credential, conf *tls.Config, err error) 
 		cred.User, cred.Password = user, password
 	}
 	if r.CAFile != "" {
-		conf, err = pki.TrustTLS(r.CAFile)
+		hosts := make([]string, len(addresses))
+		for i, a := range addresses {
+			hosts[i], _, _ = net.SplitHostPort(a) // parseAddresses has checked it.
+		}
+		conf, err = pki.TrustTLS(r.CAFile, hosts...)
 	} else if conf == nil {
 		err = fmt.Errorf("a user's password needs --remote-ca-file, with the CA certificate of the other cluster: %w", atoll.ErrInvalid)
 	}
@@ -86,7 +90,7 @@ func (g *Manager) connect(r catalog.Remote) (*peer, error) {
 	if err != nil {
 		return nil, p.named(err)
 	}
-	cred, conf, err := login(r)
+	cred, conf, err := login(r, addresses)
 	if err != nil {
 		return nil, p.named(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -60,7 +61,8 @@ func TestDue(t *testing.T) {
 // selfSigned returns a certificate for storage.example.com and its key.
 func selfSigned(t *testing.T) (cert, key []byte) {
 	k := must[*ecdsa.PrivateKey](t)(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-	tmpl := &x509.Certificate{SerialNumber: serial(), DNSNames: []string{"*.example.com"}, NotBefore: time.Now().Add(-day), NotAfter: time.Now().Add(day)}
+	tmpl := &x509.Certificate{SerialNumber: serial(), DNSNames: []string{"*.example.com"}, IPAddresses: []net.IP{{192, 0, 2, 1}},
+		NotBefore: time.Now().Add(-day), NotAfter: time.Now().Add(day)}
 	der := must[[]byte](t)(x509.CreateCertificate(rand.Reader, tmpl, tmpl, &k.PublicKey, k))
 	return encodePEM(typeCert, der), encodePEM(typeKey, must[[]byte](t)(x509.MarshalPKCS8PrivateKey(k)))
 }
@@ -114,4 +116,20 @@ func TestSupplied(t *testing.T) {
 	}
 	write("key", newKey)
 	accepts("a client after a renewal", name, trusting(newCert))
+}
+
+// A public CA certifies anybody, so its certificate for one address must not pass at another.
+func TestTrustChecksIPAddresses(t *testing.T) {
+	cert, key := selfSigned(t)
+	file := filepath.Join(t.TempDir(), "ca")
+	if err := os.WriteFile(file, cert, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	leaf := must[*x509.Certificate](t)(x509.ParseCertificate(must[tls.Certificate](t)(tls.X509KeyPair(cert, key)).Certificate[0]))
+	for host, want := range map[string]bool{"192.0.2.1": true, "192.0.2.2": false} {
+		client := must[*tls.Config](t)(TrustTLS(file, host))
+		if err := client.VerifyConnection(tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}); (err == nil) != want {
+			t.Errorf("at %s: %v", host, err)
+		}
+	}
 }

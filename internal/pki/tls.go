@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -157,8 +159,9 @@ func PinnedTLS(caHash string, now func() time.Time) *tls.Config {
 
 // TrustTLS is for clients that know servers by an authority in a file (PEM). Members
 // of a cluster are known by its authority whatever they are reached by; other servers
-// must have the host's name in their certificate.
-func TrustTLS(caFile string) (*tls.Config, error) {
+// must have the host's name in their certificate. TLS does not report an IP address that
+// was dialed, so a server that is reached by one must be certified for one of hosts.
+func TrustTLS(caFile string, hosts ...string) (*tls.Config, error) {
 	pool, err := loadPool(caFile)
 	if err != nil {
 		return nil, err
@@ -175,6 +178,10 @@ func TrustTLS(caFile string) (*tls.Config, error) {
 			}
 			if _, _, err := Identify(leaf); err != nil {
 				o.DNSName = s.ServerName
+				certified := func(host string) bool { return leaf.VerifyHostname(host) == nil }
+				if o.DNSName == "" && !slices.ContainsFunc(hosts, certified) {
+					return fmt.Errorf("server certificate: it is not for %s: %w", strings.Join(hosts, " or "), atoll.ErrIdentity)
+				}
 			}
 			if _, err := leaf.Verify(o); err != nil {
 				return fmt.Errorf("server certificate: %w: %w", atoll.ErrIdentity, err)

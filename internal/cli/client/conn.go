@@ -133,7 +133,12 @@ func (a *App) dialer() (dial dialFunc, token string, err error) {
 		conf = pki.PinnedTLS(hash, nil)
 	}
 	if a.CAFile != "" {
-		if conf, err = pki.TrustTLS(a.CAFile); err != nil {
+		var hosts []string
+		list, _ := failover.ParseList(addr, true) // The connection reports an error.
+		for _, server := range list {
+			hosts = append(hosts, server.Host())
+		}
+		if conf, err = pki.TrustTLS(a.CAFile, hosts...); err != nil {
 			return nil, "", err
 		}
 	}
