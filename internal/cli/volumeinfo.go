@@ -238,7 +238,7 @@ func (a *App) printMeta(v *atollv1.Volume) {
 // printState prints what is known of a volume that is open.
 func (a *App) printState(v *atollv1.Volume) {
 	if v.Cache == "read-only" {
-		a.line("mapped", "%s", a.Size(v.GetMappedBytes()))
+		a.line("used", "%s", a.Size(v.GetMappedBytes()))
 		return
 	}
 	switch _, err := atoll.ParseMediumID(strings.Split(v.Parent, "@")[0]); {
@@ -260,7 +260,7 @@ func (a *App) printState(v *atollv1.Volume) {
 		return
 	}
 	a.line("state", "open, epoch %d, %s", v.Epoch, count(int(v.Connections), "connection"))
-	a.line("used", "%s", a.Size(v.GetMappedBytes()))
+	a.line("mapped", "%s", a.Size(v.GetMappedBytes()))
 	live := ""
 	if v.GetLiveBytes() > 0 {
 		live = a.Size(v.GetLiveBytes()) + " of it live at the last checkpoint, "
