@@ -140,6 +140,11 @@ func TestReorderBesideEncryptedClonesAndViews(t *testing.T) {
 		clone, image := mustOpen(t, d.clone(d.version, 1).store(), Options{}), bytes.Clone(d.old)
 		defer clone.Abort()
 		overwrite(t, clone, image, 2)
+		for _, v := range []*Volume{d.v, clone} { // Sealing starts a compaction, which would take a pass's sources away.
+			no(t, v.store.(onMedium).SealOpen(t.Context()))
+			no(t, v.Checkpoint(t.Context()))
+		}
+		time.Sleep(5 * time.Second)
 		for i, v := range []*Volume{d.v, clone, d.v, clone} {
 			n, cost, err := v.Reorder(t.Context(), []uint32{0, 1}, math.MaxInt64)
 			if err != nil || n != 2 || (cost > 0) != (i < 2) {
