@@ -4,4 +4,5 @@ package nbd
 
 import "time"
 
-func pause(d time.Duration) { time.Sleep(d) }
+// pause does not wait on systems that run no server.
+func pause(time.Duration) {}
