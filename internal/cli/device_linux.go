@@ -18,6 +18,8 @@ func ownSession() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: tru
 
 func signalProcess(pid int, sig syscall.Signal) error { return syscall.Kill(pid, sig) }
 
+func mkfsArgs(ctx context.Context, kind string) []string { return attach.MkfsArgs(ctx, kind) }
+
 // withJournalReplayed returns a read-only disk that shows the file system after journal recovery. It mounts an
 // overlay once, because the kernel replays no journal on a read-only device.
 func (a *App) withJournalReplayed(ctx context.Context, d attach.Disk, o AttachOptions) (attach.Disk, error) {

@@ -44,3 +44,5 @@ func machineFindings(string) []*atollv1.Finding { return hostFindings() }
 func hostFindings() []*atollv1.Finding {
 	return []*atollv1.Finding{clockFinding(), {Level: "ok", What: "client on " + runtime.GOOS + ": servers, mounts and block devices need Linux"}}
 }
+
+func mkfsArgs(context.Context, string) []string { return nil }

@@ -11,7 +11,6 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/attach"
 )
 
 // scanTimeout bounds the search for data in 2 GiB of a volume.
@@ -26,7 +25,7 @@ func (a *App) formatIfBlank(ctx context.Context, v *atollv1.Volume, device, kind
 		return fmt.Errorf("check whether volume %s is blank: %w", v.Name, err)
 	}
 	if at < 0 {
-		if err := a.Command(ctx, "mkfs."+kind, append(attach.MkfsArgs(ctx, kind), device)...); err != nil {
+		if err := a.Command(ctx, "mkfs."+kind, append(mkfsArgs(ctx, kind), device)...); err != nil {
 			return err
 		}
 		a.Hint("volume %s was blank and is formatted with %s", v.Name, kind)
