@@ -114,11 +114,11 @@ func TestFairPausesForAFlowThatIsBehind(t *testing.T) {
 		}
 		write(0)
 		c.heavy[0].Report(c.now, Load{}, false)
-		if c.light.Done(c.now, time.Millisecond); c.window != minWindow {
-			t.Errorf("the window has grown to %d without load", c.window)
-		}
 		if len(c.woken) > 0 {
 			t.Fatalf("flows %v were woken during the pause", c.woken)
+		}
+		if c.light.Done(c.now, time.Millisecond); c.window != minWindow {
+			t.Errorf("the window has grown to %d without load", c.window)
 		}
 		time.Sleep(2 * slow)
 		synctest.Wait()
