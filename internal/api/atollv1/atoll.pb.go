@@ -1040,6 +1040,12 @@ type GetStatusResponse struct {
 	Remotes             []*RemoteSummary  `protobuf:"bytes,120,rep,name=remotes,proto3" json:"remotes,omitempty"`         // for administrators
 	Unprotected         *UnprotectedMedia `protobuf:"bytes,230,opt,name=unprotected,proto3" json:"unprotected,omitempty"` // for administrators, once a remote exists
 	FormatLevel         int32             `protobuf:"varint,31,opt,name=format_level,json=formatLevel,proto3" json:"format_level,omitempty"`
+	Causes              []*Problem        `protobuf:"bytes,32,rep,name=causes,proto3" json:"causes,omitempty"`                                       // the problems again, each beneath its cause; the worst first
+	ServersTotal        int32             `protobuf:"varint,33,opt,name=servers_total,json=serversTotal,proto3" json:"servers_total,omitempty"`      // running or not
+	RawOtherBytes       int64             `protobuf:"varint,34,opt,name=raw_other_bytes,json=rawOtherBytes,proto3" json:"raw_other_bytes,omitempty"` // other files on the nodes' disks; part of raw_used_bytes
+	Durability          string            `protobuf:"bytes,35,opt,name=durability,proto3" json:"durability,omitempty"`                               // in words: what is lost, or that nothing is
+	Availability        string            `protobuf:"bytes,36,opt,name=availability,proto3" json:"availability,omitempty"`                           // in words: what clients can do now
+	Classes             []*ClassSpace     `protobuf:"bytes,40,rep,name=classes,proto3" json:"classes,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -1312,6 +1318,48 @@ func (x *GetStatusResponse) GetFormatLevel() int32 {
 	return 0
 }
 
+func (x *GetStatusResponse) GetCauses() []*Problem {
+	if x != nil {
+		return x.Causes
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetServersTotal() int32 {
+	if x != nil {
+		return x.ServersTotal
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetRawOtherBytes() int64 {
+	if x != nil {
+		return x.RawOtherBytes
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetDurability() string {
+	if x != nil {
+		return x.Durability
+	}
+	return ""
+}
+
+func (x *GetStatusResponse) GetAvailability() string {
+	if x != nil {
+		return x.Availability
+	}
+	return ""
+}
+
+func (x *GetStatusResponse) GetClasses() []*ClassSpace {
+	if x != nil {
+		return x.Classes
+	}
+	return nil
+}
+
 type FinalizeUpgradeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	DryRun        bool                   `protobuf:"varint,1,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only check
@@ -1410,12 +1458,14 @@ func (x *FinalizeUpgradeResponse) GetLevel() int32 {
 
 // Problem is one thing that is wrong with the cluster.
 type Problem struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Code          string                 `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`         // stable, such as node-down; docs/reference/health.md lists them
-	Severity      string                 `protobuf:"bytes,2,opt,name=severity,proto3" json:"severity,omitempty"` // critical, degraded or note
-	Object        string                 `protobuf:"bytes,3,opt,name=object,proto3" json:"object,omitempty"`     // what it is about, if there can be several of a code
-	Text          string                 `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
-	Fix           string                 `protobuf:"bytes,5,opt,name=fix,proto3" json:"fix,omitempty"` // what to do, with the command
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Code     string                 `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`         // stable, such as node-down; docs/reference/health.md lists them
+	Severity string                 `protobuf:"bytes,2,opt,name=severity,proto3" json:"severity,omitempty"` // critical, degraded or note
+	Object   string                 `protobuf:"bytes,3,opt,name=object,proto3" json:"object,omitempty"`     // what it is about, if there can be several of a code
+	Text     string                 `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
+	Fix      string                 `protobuf:"bytes,5,opt,name=fix,proto3" json:"fix,omitempty"` // what to do, with the command
+	// In causes: the problems that follow from this one, and end with it.
+	Consequences  []*Problem `protobuf:"bytes,6,rep,name=consequences,proto3" json:"consequences,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1483,6 +1533,13 @@ func (x *Problem) GetFix() string {
 		return x.Fix
 	}
 	return ""
+}
+
+func (x *Problem) GetConsequences() []*Problem {
+	if x != nil {
+		return x.Consequences
+	}
+	return nil
 }
 
 // Repair is how far the replacement of members of copysets is.
@@ -1724,6 +1781,91 @@ func (x *KeptMedium) GetClones() []string {
 	return nil
 }
 
+// ClassSpace is the capacity of the nodes of one disk class.
+type ClassSpace struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Name            string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	NodesUp         int32                  `protobuf:"varint,2,opt,name=nodes_up,json=nodesUp,proto3" json:"nodes_up,omitempty"`
+	NodesTotal      int32                  `protobuf:"varint,3,opt,name=nodes_total,json=nodesTotal,proto3" json:"nodes_total,omitempty"`
+	RawTotalBytes   int64                  `protobuf:"varint,4,opt,name=raw_total_bytes,json=rawTotalBytes,proto3" json:"raw_total_bytes,omitempty"`
+	RawFreeBytes    int64                  `protobuf:"varint,5,opt,name=raw_free_bytes,json=rawFreeBytes,proto3" json:"raw_free_bytes,omitempty"`
+	UsableFreeBytes int64                  `protobuf:"varint,6,opt,name=usable_free_bytes,json=usableFreeBytes,proto3" json:"usable_free_bytes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *ClassSpace) Reset() {
+	*x = ClassSpace{}
+	mi := &file_atoll_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClassSpace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClassSpace) ProtoMessage() {}
+
+func (x *ClassSpace) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClassSpace.ProtoReflect.Descriptor instead.
+func (*ClassSpace) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *ClassSpace) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ClassSpace) GetNodesUp() int32 {
+	if x != nil {
+		return x.NodesUp
+	}
+	return 0
+}
+
+func (x *ClassSpace) GetNodesTotal() int32 {
+	if x != nil {
+		return x.NodesTotal
+	}
+	return 0
+}
+
+func (x *ClassSpace) GetRawTotalBytes() int64 {
+	if x != nil {
+		return x.RawTotalBytes
+	}
+	return 0
+}
+
+func (x *ClassSpace) GetRawFreeBytes() int64 {
+	if x != nil {
+		return x.RawFreeBytes
+	}
+	return 0
+}
+
+func (x *ClassSpace) GetUsableFreeBytes() int64 {
+	if x != nil {
+		return x.UsableFreeBytes
+	}
+	return 0
+}
+
 type Process struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1739,13 +1881,14 @@ type Process struct {
 	Media         int32                  `protobuf:"varint,11,opt,name=media,proto3" json:"media,omitempty"`         // that it is the primary of, as of some seconds ago
 	Work          int64                  `protobuf:"varint,12,opt,name=work,proto3" json:"work,omitempty"`           // about requests a second to these, large ones counting as several
 	Redis         string                 `protobuf:"bytes,60,opt,name=redis,proto3" json:"redis,omitempty"`          // address for Redis clients; only of the process that answers
+	S3            string                 `protobuf:"bytes,61,opt,name=s3,proto3" json:"s3,omitempty"`                // address for S3 clients; only of the process that answers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_atoll_proto_msgTypes[26]
+	mi := &file_atoll_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1757,7 +1900,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[26]
+	mi := &file_atoll_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1770,7 +1913,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{26}
+	return file_atoll_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Process) GetId() string {
@@ -1864,6 +2007,13 @@ func (x *Process) GetRedis() string {
 	return ""
 }
 
+func (x *Process) GetS3() string {
+	if x != nil {
+		return x.S3
+	}
+	return ""
+}
+
 type ListNodesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1872,7 +2022,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_atoll_proto_msgTypes[27]
+	mi := &file_atoll_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1884,7 +2034,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[27]
+	mi := &file_atoll_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1897,7 +2047,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{27}
+	return file_atoll_proto_rawDescGZIP(), []int{28}
 }
 
 type ListNodesResponse struct {
@@ -1909,7 +2059,7 @@ type ListNodesResponse struct {
 
 func (x *ListNodesResponse) Reset() {
 	*x = ListNodesResponse{}
-	mi := &file_atoll_proto_msgTypes[28]
+	mi := &file_atoll_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +2071,7 @@ func (x *ListNodesResponse) String() string {
 func (*ListNodesResponse) ProtoMessage() {}
 
 func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[28]
+	mi := &file_atoll_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +2084,7 @@ func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListNodesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{28}
+	return file_atoll_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListNodesResponse) GetNodes() []*Node {
@@ -1972,16 +2122,17 @@ type Node struct {
 	CopyError     string                 `protobuf:"bytes,24,opt,name=copy_error,json=copyError,proto3" json:"copy_error,omitempty"`
 	StrayBytes    int64                  `protobuf:"varint,25,opt,name=stray_bytes,json=strayBytes,proto3" json:"stray_bytes,omitempty"` // of replicas that are to be evicted
 	DownSince     *timestamppb.Timestamp `protobuf:"bytes,26,opt,name=down_since,json=downSince,proto3" json:"down_since,omitempty"`
-	Heir          uint32                 `protobuf:"varint,27,opt,name=heir,proto3" json:"heir,omitempty"`        // its replacement while it is drained
-	Remove        bool                   `protobuf:"varint,28,opt,name=remove,proto3" json:"remove,omitempty"`    // it is removed once it is drained
-	Incoming      []*NodeMove            `protobuf:"bytes,60,rep,name=incoming,proto3" json:"incoming,omitempty"` // whose place it is taking, and why
+	Heir          uint32                 `protobuf:"varint,27,opt,name=heir,proto3" json:"heir,omitempty"`                           // its replacement while it is drained
+	Remove        bool                   `protobuf:"varint,28,opt,name=remove,proto3" json:"remove,omitempty"`                       // it is removed once it is drained
+	Incoming      []*NodeMove            `protobuf:"bytes,60,rep,name=incoming,proto3" json:"incoming,omitempty"`                    // whose place it is taking, and why
+	DiskClass     string                 `protobuf:"bytes,29,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"` // ssd, hdd or any label
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_atoll_proto_msgTypes[29]
+	mi := &file_atoll_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1993,7 +2144,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[29]
+	mi := &file_atoll_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2006,7 +2157,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{29}
+	return file_atoll_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Node) GetId() uint32 {
@@ -2212,6 +2363,13 @@ func (x *Node) GetIncoming() []*NodeMove {
 	return nil
 }
 
+func (x *Node) GetDiskClass() string {
+	if x != nil {
+		return x.DiskClass
+	}
+	return ""
+}
+
 // NodeMove counts the copysets in which a node is taking the place of another.
 type NodeMove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2224,7 +2382,7 @@ type NodeMove struct {
 
 func (x *NodeMove) Reset() {
 	*x = NodeMove{}
-	mi := &file_atoll_proto_msgTypes[30]
+	mi := &file_atoll_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2394,7 @@ func (x *NodeMove) String() string {
 func (*NodeMove) ProtoMessage() {}
 
 func (x *NodeMove) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[30]
+	mi := &file_atoll_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2407,7 @@ func (x *NodeMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMove.ProtoReflect.Descriptor instead.
 func (*NodeMove) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{30}
+	return file_atoll_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *NodeMove) GetFrom() uint32 {
@@ -2276,16 +2434,17 @@ func (x *NodeMove) GetCopysets() int32 {
 type SetNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`    // active, draining or removed
-	Heir          uint32                 `protobuf:"varint,3,opt,name=heir,proto3" json:"heir,omitempty"`     // of a draining node: its preferred replacement
-	Remove        bool                   `protobuf:"varint,4,opt,name=remove,proto3" json:"remove,omitempty"` // of a draining node: remove it once it is drained
+	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`                                // active, draining or removed
+	Heir          uint32                 `protobuf:"varint,3,opt,name=heir,proto3" json:"heir,omitempty"`                                 // of a draining node: its preferred replacement
+	Remove        bool                   `protobuf:"varint,4,opt,name=remove,proto3" json:"remove,omitempty"`                             // of a draining node: remove it once it is drained
+	DiskClass     *string                `protobuf:"bytes,5,opt,name=disk_class,json=diskClass,proto3,oneof" json:"disk_class,omitempty"` // sets its class, with an empty state; empty: as detected
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetNodeRequest) Reset() {
 	*x = SetNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[31]
+	mi := &file_atoll_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2297,7 +2456,7 @@ func (x *SetNodeRequest) String() string {
 func (*SetNodeRequest) ProtoMessage() {}
 
 func (x *SetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[31]
+	mi := &file_atoll_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2310,7 +2469,7 @@ func (x *SetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{31}
+	return file_atoll_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SetNodeRequest) GetId() uint32 {
@@ -2341,16 +2500,24 @@ func (x *SetNodeRequest) GetRemove() bool {
 	return false
 }
 
+func (x *SetNodeRequest) GetDiskClass() string {
+	if x != nil && x.DiskClass != nil {
+		return *x.DiskClass
+	}
+	return ""
+}
+
 type AddDiskRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`                            // absolute, on the server's machine
+	DiskClass     string                 `protobuf:"bytes,2,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"` // empty: as detected
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AddDiskRequest) Reset() {
 	*x = AddDiskRequest{}
-	mi := &file_atoll_proto_msgTypes[32]
+	mi := &file_atoll_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2362,7 +2529,7 @@ func (x *AddDiskRequest) String() string {
 func (*AddDiskRequest) ProtoMessage() {}
 
 func (x *AddDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[32]
+	mi := &file_atoll_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2375,12 +2542,19 @@ func (x *AddDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddDiskRequest.ProtoReflect.Descriptor instead.
 func (*AddDiskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{32}
+	return file_atoll_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AddDiskRequest) GetPath() string {
 	if x != nil {
 		return x.Path
+	}
+	return ""
+}
+
+func (x *AddDiskRequest) GetDiskClass() string {
+	if x != nil {
+		return x.DiskClass
 	}
 	return ""
 }
@@ -2393,7 +2567,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2405,7 +2579,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2418,7 +2592,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{33}
+	return file_atoll_proto_rawDescGZIP(), []int{34}
 }
 
 type GetConfigResponse struct {
@@ -2430,7 +2604,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2442,7 +2616,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2455,7 +2629,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{34}
+	return file_atoll_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetConfigResponse) GetSettings() []*Setting {
@@ -2476,7 +2650,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2488,7 +2662,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2501,7 +2675,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{35}
+	return file_atoll_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Setting) GetKey() string {
@@ -2535,7 +2709,7 @@ type SetConfigRequest struct {
 
 func (x *SetConfigRequest) Reset() {
 	*x = SetConfigRequest{}
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2547,7 +2721,7 @@ func (x *SetConfigRequest) String() string {
 func (*SetConfigRequest) ProtoMessage() {}
 
 func (x *SetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2560,7 +2734,7 @@ func (x *SetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetConfigRequest.ProtoReflect.Descriptor instead.
 func (*SetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{36}
+	return file_atoll_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SetConfigRequest) GetName() string {
@@ -2585,7 +2759,7 @@ type SetConfigResponse struct {
 
 func (x *SetConfigResponse) Reset() {
 	*x = SetConfigResponse{}
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2597,7 +2771,7 @@ func (x *SetConfigResponse) String() string {
 func (*SetConfigResponse) ProtoMessage() {}
 
 func (x *SetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2610,7 +2784,7 @@ func (x *SetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetConfigResponse.ProtoReflect.Descriptor instead.
 func (*SetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{37}
+	return file_atoll_proto_rawDescGZIP(), []int{38}
 }
 
 // Exactly one of size, rate and duration is set.
@@ -2626,7 +2800,7 @@ type ParseQuantityRequest struct {
 
 func (x *ParseQuantityRequest) Reset() {
 	*x = ParseQuantityRequest{}
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2638,7 +2812,7 @@ func (x *ParseQuantityRequest) String() string {
 func (*ParseQuantityRequest) ProtoMessage() {}
 
 func (x *ParseQuantityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2651,7 +2825,7 @@ func (x *ParseQuantityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParseQuantityRequest.ProtoReflect.Descriptor instead.
 func (*ParseQuantityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{38}
+	return file_atoll_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ParseQuantityRequest) GetSize() string {
@@ -2693,7 +2867,7 @@ type ParseQuantityResponse struct {
 
 func (x *ParseQuantityResponse) Reset() {
 	*x = ParseQuantityResponse{}
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2705,7 +2879,7 @@ func (x *ParseQuantityResponse) String() string {
 func (*ParseQuantityResponse) ProtoMessage() {}
 
 func (x *ParseQuantityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2718,7 +2892,7 @@ func (x *ParseQuantityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParseQuantityResponse.ProtoReflect.Descriptor instead.
 func (*ParseQuantityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{39}
+	return file_atoll_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ParseQuantityResponse) GetBytes() int64 {
@@ -2750,7 +2924,7 @@ type DiagnoseRequest struct {
 
 func (x *DiagnoseRequest) Reset() {
 	*x = DiagnoseRequest{}
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2762,7 +2936,7 @@ func (x *DiagnoseRequest) String() string {
 func (*DiagnoseRequest) ProtoMessage() {}
 
 func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2775,7 +2949,7 @@ func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseRequest.ProtoReflect.Descriptor instead.
 func (*DiagnoseRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{40}
+	return file_atoll_proto_rawDescGZIP(), []int{41}
 }
 
 type DiagnoseResponse struct {
@@ -2787,7 +2961,7 @@ type DiagnoseResponse struct {
 
 func (x *DiagnoseResponse) Reset() {
 	*x = DiagnoseResponse{}
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2799,7 +2973,7 @@ func (x *DiagnoseResponse) String() string {
 func (*DiagnoseResponse) ProtoMessage() {}
 
 func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2812,7 +2986,7 @@ func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseResponse.ProtoReflect.Descriptor instead.
 func (*DiagnoseResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{41}
+	return file_atoll_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DiagnoseResponse) GetFindings() []*Finding {
@@ -2834,7 +3008,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2846,7 +3020,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2859,7 +3033,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{42}
+	return file_atoll_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Finding) GetLevel() string {
@@ -2899,7 +3073,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2911,7 +3085,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2924,7 +3098,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{43}
+	return file_atoll_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CreateTokenRequest) GetTtl() *durationpb.Duration {
@@ -2944,7 +3118,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2956,7 +3130,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2969,7 +3143,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{44}
+	return file_atoll_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CreateTokenResponse) GetToken() string {
@@ -3000,7 +3174,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3012,7 +3186,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3025,7 +3199,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{45}
+	return file_atoll_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -3085,7 +3259,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3097,7 +3271,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3110,7 +3284,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{46}
+	return file_atoll_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -3170,7 +3344,7 @@ type ListControllersRequest struct {
 
 func (x *ListControllersRequest) Reset() {
 	*x = ListControllersRequest{}
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3182,7 +3356,7 @@ func (x *ListControllersRequest) String() string {
 func (*ListControllersRequest) ProtoMessage() {}
 
 func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3195,7 +3369,7 @@ func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersRequest.ProtoReflect.Descriptor instead.
 func (*ListControllersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{47}
+	return file_atoll_proto_rawDescGZIP(), []int{48}
 }
 
 type ListControllersResponse struct {
@@ -3207,7 +3381,7 @@ type ListControllersResponse struct {
 
 func (x *ListControllersResponse) Reset() {
 	*x = ListControllersResponse{}
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3219,7 +3393,7 @@ func (x *ListControllersResponse) String() string {
 func (*ListControllersResponse) ProtoMessage() {}
 
 func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3232,7 +3406,7 @@ func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersResponse.ProtoReflect.Descriptor instead.
 func (*ListControllersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{48}
+	return file_atoll_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListControllersResponse) GetControllers() []*Controller {
@@ -3257,7 +3431,7 @@ type Controller struct {
 
 func (x *Controller) Reset() {
 	*x = Controller{}
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3443,7 @@ func (x *Controller) String() string {
 func (*Controller) ProtoMessage() {}
 
 func (x *Controller) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3282,7 +3456,7 @@ func (x *Controller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Controller.ProtoReflect.Descriptor instead.
 func (*Controller) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{49}
+	return file_atoll_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Controller) GetId() string {
@@ -3344,7 +3518,7 @@ type AddControllerRequest struct {
 
 func (x *AddControllerRequest) Reset() {
 	*x = AddControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3356,7 +3530,7 @@ func (x *AddControllerRequest) String() string {
 func (*AddControllerRequest) ProtoMessage() {}
 
 func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3369,7 +3543,7 @@ func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddControllerRequest.ProtoReflect.Descriptor instead.
 func (*AddControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{50}
+	return file_atoll_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AddControllerRequest) GetServer() string {
@@ -3395,7 +3569,7 @@ type RemoveControllerRequest struct {
 
 func (x *RemoveControllerRequest) Reset() {
 	*x = RemoveControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3407,7 +3581,7 @@ func (x *RemoveControllerRequest) String() string {
 func (*RemoveControllerRequest) ProtoMessage() {}
 
 func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3420,7 +3594,7 @@ func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveControllerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{51}
+	return file_atoll_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RemoveControllerRequest) GetServer() string {
@@ -3440,7 +3614,7 @@ type TakeOfficeRequest struct {
 
 func (x *TakeOfficeRequest) Reset() {
 	*x = TakeOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3452,7 +3626,7 @@ func (x *TakeOfficeRequest) String() string {
 func (*TakeOfficeRequest) ProtoMessage() {}
 
 func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3465,7 +3639,7 @@ func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeRequest.ProtoReflect.Descriptor instead.
 func (*TakeOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{52}
+	return file_atoll_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *TakeOfficeRequest) GetCa() []byte {
@@ -3490,7 +3664,7 @@ type TakeOfficeResponse struct {
 
 func (x *TakeOfficeResponse) Reset() {
 	*x = TakeOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3502,7 +3676,7 @@ func (x *TakeOfficeResponse) String() string {
 func (*TakeOfficeResponse) ProtoMessage() {}
 
 func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3515,7 +3689,7 @@ func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeResponse.ProtoReflect.Descriptor instead.
 func (*TakeOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{53}
+	return file_atoll_proto_rawDescGZIP(), []int{54}
 }
 
 type LeaveOfficeRequest struct {
@@ -3526,7 +3700,7 @@ type LeaveOfficeRequest struct {
 
 func (x *LeaveOfficeRequest) Reset() {
 	*x = LeaveOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3538,7 +3712,7 @@ func (x *LeaveOfficeRequest) String() string {
 func (*LeaveOfficeRequest) ProtoMessage() {}
 
 func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3551,7 +3725,7 @@ func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeRequest.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{54}
+	return file_atoll_proto_rawDescGZIP(), []int{55}
 }
 
 type LeaveOfficeResponse struct {
@@ -3562,7 +3736,7 @@ type LeaveOfficeResponse struct {
 
 func (x *LeaveOfficeResponse) Reset() {
 	*x = LeaveOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3748,7 @@ func (x *LeaveOfficeResponse) String() string {
 func (*LeaveOfficeResponse) ProtoMessage() {}
 
 func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3761,7 @@ func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeResponse.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{55}
+	return file_atoll_proto_rawDescGZIP(), []int{56}
 }
 
 type RenewCertificateRequest struct {
@@ -3600,7 +3774,7 @@ type RenewCertificateRequest struct {
 
 func (x *RenewCertificateRequest) Reset() {
 	*x = RenewCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3612,7 +3786,7 @@ func (x *RenewCertificateRequest) String() string {
 func (*RenewCertificateRequest) ProtoMessage() {}
 
 func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3625,7 +3799,7 @@ func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RenewCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{56}
+	return file_atoll_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RenewCertificateRequest) GetCsr() []byte {
@@ -3652,7 +3826,7 @@ type RenewCertificateResponse struct {
 
 func (x *RenewCertificateResponse) Reset() {
 	*x = RenewCertificateResponse{}
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3664,7 +3838,7 @@ func (x *RenewCertificateResponse) String() string {
 func (*RenewCertificateResponse) ProtoMessage() {}
 
 func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3677,7 +3851,7 @@ func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateResponse.ProtoReflect.Descriptor instead.
 func (*RenewCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{57}
+	return file_atoll_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RenewCertificateResponse) GetCertificate() []byte {
@@ -3702,7 +3876,7 @@ type ListCertificatesRequest struct {
 
 func (x *ListCertificatesRequest) Reset() {
 	*x = ListCertificatesRequest{}
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3714,7 +3888,7 @@ func (x *ListCertificatesRequest) String() string {
 func (*ListCertificatesRequest) ProtoMessage() {}
 
 func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3727,7 +3901,7 @@ func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesRequest.ProtoReflect.Descriptor instead.
 func (*ListCertificatesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{58}
+	return file_atoll_proto_rawDescGZIP(), []int{59}
 }
 
 type ListCertificatesResponse struct {
@@ -3740,7 +3914,7 @@ type ListCertificatesResponse struct {
 
 func (x *ListCertificatesResponse) Reset() {
 	*x = ListCertificatesResponse{}
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3752,7 +3926,7 @@ func (x *ListCertificatesResponse) String() string {
 func (*ListCertificatesResponse) ProtoMessage() {}
 
 func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3765,7 +3939,7 @@ func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesResponse.ProtoReflect.Descriptor instead.
 func (*ListCertificatesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{59}
+	return file_atoll_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListCertificatesResponse) GetCertificates() []*Certificate {
@@ -3796,7 +3970,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3808,7 +3982,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3821,7 +3995,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{60}
+	return file_atoll_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Authority) GetHash() string {
@@ -3876,7 +4050,7 @@ type ReplaceAuthorityRequest struct {
 
 func (x *ReplaceAuthorityRequest) Reset() {
 	*x = ReplaceAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3888,7 +4062,7 @@ func (x *ReplaceAuthorityRequest) String() string {
 func (*ReplaceAuthorityRequest) ProtoMessage() {}
 
 func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3901,7 +4075,7 @@ func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{61}
+	return file_atoll_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ReplaceAuthorityRequest) GetAfter() *durationpb.Duration {
@@ -3927,7 +4101,7 @@ type ShareAuthorityRequest struct {
 
 func (x *ShareAuthorityRequest) Reset() {
 	*x = ShareAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3939,7 +4113,7 @@ func (x *ShareAuthorityRequest) String() string {
 func (*ShareAuthorityRequest) ProtoMessage() {}
 
 func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3952,7 +4126,7 @@ func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{62}
+	return file_atoll_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ShareAuthorityRequest) GetHash() string {
@@ -3972,7 +4146,7 @@ type ShareAuthorityResponse struct {
 
 func (x *ShareAuthorityResponse) Reset() {
 	*x = ShareAuthorityResponse{}
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3984,7 +4158,7 @@ func (x *ShareAuthorityResponse) String() string {
 func (*ShareAuthorityResponse) ProtoMessage() {}
 
 func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3997,7 +4171,7 @@ func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{63}
+	return file_atoll_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ShareAuthorityResponse) GetCa() []byte {
@@ -4028,7 +4202,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4040,7 +4214,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4053,7 +4227,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{64}
+	return file_atoll_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Certificate) GetServer() string {
@@ -4108,7 +4282,7 @@ type RevokeCertificateRequest struct {
 
 func (x *RevokeCertificateRequest) Reset() {
 	*x = RevokeCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4120,7 +4294,7 @@ func (x *RevokeCertificateRequest) String() string {
 func (*RevokeCertificateRequest) ProtoMessage() {}
 
 func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4133,7 +4307,7 @@ func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RevokeCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{65}
+	return file_atoll_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RevokeCertificateRequest) GetServer() string {
@@ -4158,7 +4332,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4170,7 +4344,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4183,7 +4357,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{66}
+	return file_atoll_proto_rawDescGZIP(), []int{67}
 }
 
 type ListTokensResponse struct {
@@ -4195,7 +4369,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4207,7 +4381,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4220,7 +4394,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{67}
+	return file_atoll_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListTokensResponse) GetTokens() []*Token {
@@ -4241,7 +4415,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4253,7 +4427,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4266,7 +4440,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{68}
+	return file_atoll_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Token) GetId() string {
@@ -4299,7 +4473,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4311,7 +4485,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4324,7 +4498,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{69}
+	return file_atoll_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -4342,7 +4516,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4354,7 +4528,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4367,7 +4541,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{70}
+	return file_atoll_proto_rawDescGZIP(), []int{71}
 }
 
 type BackupClusterRequest struct {
@@ -4378,7 +4552,7 @@ type BackupClusterRequest struct {
 
 func (x *BackupClusterRequest) Reset() {
 	*x = BackupClusterRequest{}
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4390,7 +4564,7 @@ func (x *BackupClusterRequest) String() string {
 func (*BackupClusterRequest) ProtoMessage() {}
 
 func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4403,7 +4577,7 @@ func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterRequest.ProtoReflect.Descriptor instead.
 func (*BackupClusterRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{71}
+	return file_atoll_proto_rawDescGZIP(), []int{72}
 }
 
 type BackupClusterResponse struct {
@@ -4415,7 +4589,7 @@ type BackupClusterResponse struct {
 
 func (x *BackupClusterResponse) Reset() {
 	*x = BackupClusterResponse{}
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4427,7 +4601,7 @@ func (x *BackupClusterResponse) String() string {
 func (*BackupClusterResponse) ProtoMessage() {}
 
 func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4440,7 +4614,7 @@ func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterResponse.ProtoReflect.Descriptor instead.
 func (*BackupClusterResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{72}
+	return file_atoll_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *BackupClusterResponse) GetData() []byte {
@@ -4469,7 +4643,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4481,7 +4655,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4494,7 +4668,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{73}
+	return file_atoll_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Event) GetId() string {
@@ -4588,7 +4762,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4600,7 +4774,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4613,7 +4787,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListEventsRequest) GetSince() *timestamppb.Timestamp {
@@ -4666,7 +4840,7 @@ type GetLoadRequest struct {
 
 func (x *GetLoadRequest) Reset() {
 	*x = GetLoadRequest{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4678,7 +4852,7 @@ func (x *GetLoadRequest) String() string {
 func (*GetLoadRequest) ProtoMessage() {}
 
 func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4691,7 +4865,7 @@ func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadRequest.ProtoReflect.Descriptor instead.
 func (*GetLoadRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{76}
 }
 
 // Counters only rise; whoever asks twice gets rates.
@@ -4706,7 +4880,7 @@ type GetLoadResponse struct {
 
 func (x *GetLoadResponse) Reset() {
 	*x = GetLoadResponse{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4718,7 +4892,7 @@ func (x *GetLoadResponse) String() string {
 func (*GetLoadResponse) ProtoMessage() {}
 
 func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4731,7 +4905,7 @@ func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadResponse.ProtoReflect.Descriptor instead.
 func (*GetLoadResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *GetLoadResponse) GetTime() *timestamppb.Timestamp {
@@ -4773,7 +4947,7 @@ type MediumLoad struct {
 
 func (x *MediumLoad) Reset() {
 	*x = MediumLoad{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4785,7 +4959,7 @@ func (x *MediumLoad) String() string {
 func (*MediumLoad) ProtoMessage() {}
 
 func (x *MediumLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4798,7 +4972,7 @@ func (x *MediumLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MediumLoad.ProtoReflect.Descriptor instead.
 func (*MediumLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *MediumLoad) GetName() string {
@@ -4882,7 +5056,7 @@ type OperationLoad struct {
 
 func (x *OperationLoad) Reset() {
 	*x = OperationLoad{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4894,7 +5068,7 @@ func (x *OperationLoad) String() string {
 func (*OperationLoad) ProtoMessage() {}
 
 func (x *OperationLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4907,7 +5081,7 @@ func (x *OperationLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationLoad.ProtoReflect.Descriptor instead.
 func (*OperationLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *OperationLoad) GetName() string {
@@ -4947,7 +5121,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4959,7 +5133,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4972,7 +5146,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *NodeLoad) GetId() uint32 {
@@ -5078,16 +5252,22 @@ type Volume struct {
 	Attachments      []*Attachment          `protobuf:"bytes,35,rep,name=attachments,proto3" json:"attachments,omitempty"`                        // its writable block devices
 	Encryption       string                 `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`                         // off, on, or partial while it may hold plaintext from before it was encrypted
 	RemoteCopies     []*CopyState           `protobuf:"bytes,120,rep,name=remote_copies,json=remoteCopies,proto3" json:"remote_copies,omitempty"`
-	Incomplete       bool                   `protobuf:"varint,121,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                            // a restore from a remote has not finished; clients are refused
-	Mirror           string                 `protobuf:"bytes,140,opt,name=mirror,proto3" json:"mirror,omitempty"`                                     // the mirror that keeps it read-only; empty if it is writable
-	MirrorVersion    uint64                 `protobuf:"varint,141,opt,name=mirror_version,json=mirrorVersion,proto3" json:"mirror_version,omitempty"` // number of the hidden version that its readers get then; 0 before the first
+	Incomplete       bool                   `protobuf:"varint,121,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                                    // a restore from a remote has not finished; clients are refused
+	Mirror           string                 `protobuf:"bytes,140,opt,name=mirror,proto3" json:"mirror,omitempty"`                                             // the mirror that keeps it read-only; empty if it is writable
+	MirrorVersion    uint64                 `protobuf:"varint,141,opt,name=mirror_version,json=mirrorVersion,proto3" json:"mirror_version,omitempty"`         // number of the hidden version that its readers get then; 0 before the first
+	Health           string                 `protobuf:"bytes,36,opt,name=health,proto3" json:"health,omitempty"`                                              // healthy, degraded or critical
+	DiskClass        string                 `protobuf:"bytes,40,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"`                       // the class of the nodes that take its writes; empty: any
+	ColdClass        string                 `protobuf:"bytes,41,opt,name=cold_class,json=coldClass,proto3" json:"cold_class,omitempty"`                       // the class that its sealed data goes to; empty: it stays
+	ColdAfter        *durationpb.Duration   `protobuf:"bytes,42,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`                       // the age at which sealed data goes there
+	ColdBytes        *int64                 `protobuf:"varint,43,opt,name=cold_bytes,json=coldBytes,proto3,oneof" json:"cold_bytes,omitempty"`                // of log_bytes, on the cold class
+	MisplacedBytes   *int64                 `protobuf:"varint,44,opt,name=misplaced_bytes,json=misplacedBytes,proto3,oneof" json:"misplaced_bytes,omitempty"` // of log_bytes, yet to move to its class
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5099,7 +5279,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5112,7 +5292,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Volume) GetId() string {
@@ -5402,6 +5582,48 @@ func (x *Volume) GetMirrorVersion() uint64 {
 	return 0
 }
 
+func (x *Volume) GetHealth() string {
+	if x != nil {
+		return x.Health
+	}
+	return ""
+}
+
+func (x *Volume) GetDiskClass() string {
+	if x != nil {
+		return x.DiskClass
+	}
+	return ""
+}
+
+func (x *Volume) GetColdClass() string {
+	if x != nil {
+		return x.ColdClass
+	}
+	return ""
+}
+
+func (x *Volume) GetColdAfter() *durationpb.Duration {
+	if x != nil {
+		return x.ColdAfter
+	}
+	return nil
+}
+
+func (x *Volume) GetColdBytes() int64 {
+	if x != nil && x.ColdBytes != nil {
+		return *x.ColdBytes
+	}
+	return 0
+}
+
+func (x *Volume) GetMisplacedBytes() int64 {
+	if x != nil && x.MisplacedBytes != nil {
+		return *x.MisplacedBytes
+	}
+	return 0
+}
+
 type Attachment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -5415,7 +5637,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5427,7 +5649,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5440,7 +5662,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Attachment) GetId() string {
@@ -5492,7 +5714,7 @@ type AttachVolumeRequest struct {
 
 func (x *AttachVolumeRequest) Reset() {
 	*x = AttachVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5504,7 +5726,7 @@ func (x *AttachVolumeRequest) String() string {
 func (*AttachVolumeRequest) ProtoMessage() {}
 
 func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5517,7 +5739,7 @@ func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeRequest.ProtoReflect.Descriptor instead.
 func (*AttachVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *AttachVolumeRequest) GetName() string {
@@ -5571,7 +5793,7 @@ type AttachVolumeResponse struct {
 
 func (x *AttachVolumeResponse) Reset() {
 	*x = AttachVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5583,7 +5805,7 @@ func (x *AttachVolumeResponse) String() string {
 func (*AttachVolumeResponse) ProtoMessage() {}
 
 func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5596,7 +5818,7 @@ func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeResponse.ProtoReflect.Descriptor instead.
 func (*AttachVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *AttachVolumeResponse) GetFenced() []*Attachment {
@@ -5616,7 +5838,7 @@ type FenceVolumeRequest struct {
 
 func (x *FenceVolumeRequest) Reset() {
 	*x = FenceVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5628,7 +5850,7 @@ func (x *FenceVolumeRequest) String() string {
 func (*FenceVolumeRequest) ProtoMessage() {}
 
 func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5641,7 +5863,7 @@ func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FenceVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *FenceVolumeRequest) GetName() string {
@@ -5667,7 +5889,7 @@ type FenceVolumeResponse struct {
 
 func (x *FenceVolumeResponse) Reset() {
 	*x = FenceVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5679,7 +5901,7 @@ func (x *FenceVolumeResponse) String() string {
 func (*FenceVolumeResponse) ProtoMessage() {}
 
 func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5692,7 +5914,7 @@ func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FenceVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *FenceVolumeResponse) GetFenced() []*Attachment {
@@ -5712,7 +5934,7 @@ type FreezeVolumeRequest struct {
 
 func (x *FreezeVolumeRequest) Reset() {
 	*x = FreezeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5724,7 +5946,7 @@ func (x *FreezeVolumeRequest) String() string {
 func (*FreezeVolumeRequest) ProtoMessage() {}
 
 func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5737,7 +5959,7 @@ func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FreezeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *FreezeVolumeRequest) GetName() string {
@@ -5763,7 +5985,7 @@ type FreezeVolumeResponse struct {
 
 func (x *FreezeVolumeResponse) Reset() {
 	*x = FreezeVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5775,7 +5997,7 @@ func (x *FreezeVolumeResponse) String() string {
 func (*FreezeVolumeResponse) ProtoMessage() {}
 
 func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5788,7 +6010,7 @@ func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FreezeVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *FreezeVolumeResponse) GetHosts() []string {
@@ -5808,7 +6030,7 @@ type ThawVolumeRequest struct {
 
 func (x *ThawVolumeRequest) Reset() {
 	*x = ThawVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5820,7 +6042,7 @@ func (x *ThawVolumeRequest) String() string {
 func (*ThawVolumeRequest) ProtoMessage() {}
 
 func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5833,7 +6055,7 @@ func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThawVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ThawVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ThawVolumeRequest) GetName() string {
@@ -5858,7 +6080,7 @@ type ThawVolumeResponse struct {
 
 func (x *ThawVolumeResponse) Reset() {
 	*x = ThawVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5870,7 +6092,7 @@ func (x *ThawVolumeResponse) String() string {
 func (*ThawVolumeResponse) ProtoMessage() {}
 
 func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5883,7 +6105,7 @@ func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThawVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ThawVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 type WatchFreezeRequest struct {
@@ -5898,7 +6120,7 @@ type WatchFreezeRequest struct {
 
 func (x *WatchFreezeRequest) Reset() {
 	*x = WatchFreezeRequest{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5910,7 +6132,7 @@ func (x *WatchFreezeRequest) String() string {
 func (*WatchFreezeRequest) ProtoMessage() {}
 
 func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5923,7 +6145,7 @@ func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchFreezeRequest.ProtoReflect.Descriptor instead.
 func (*WatchFreezeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *WatchFreezeRequest) GetName() string {
@@ -5963,7 +6185,7 @@ type WatchFreezeResponse struct {
 
 func (x *WatchFreezeResponse) Reset() {
 	*x = WatchFreezeResponse{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5975,7 +6197,7 @@ func (x *WatchFreezeResponse) String() string {
 func (*WatchFreezeResponse) ProtoMessage() {}
 
 func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5988,7 +6210,7 @@ func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchFreezeResponse.ProtoReflect.Descriptor instead.
 func (*WatchFreezeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *WatchFreezeResponse) GetId() string {
@@ -6009,15 +6231,18 @@ type CreateVolumeRequest struct {
 	NoParents     bool                   `protobuf:"varint,7,opt,name=no_parents,json=noParents,proto3" json:"no_parents,omitempty"` // fail when the directory is not there
 	Properties    map[string]string      `protobuf:"bytes,8,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Limits        *Limits                `protobuf:"bytes,9,opt,name=limits,proto3" json:"limits,omitempty"`
-	Redundancy    string                 `protobuf:"bytes,10,opt,name=redundancy,proto3" json:"redundancy,omitempty"` // replicas=N or ec=K+M, instead of replicas
-	Kind          string                 `protobuf:"bytes,11,opt,name=kind,proto3" json:"kind,omitempty"`             // volume (the default), fs (a file system) or db (a database); the latter need no size
+	Redundancy    string                 `protobuf:"bytes,10,opt,name=redundancy,proto3" json:"redundancy,omitempty"`                // replicas=N or ec=K+M, instead of replicas
+	Kind          string                 `protobuf:"bytes,11,opt,name=kind,proto3" json:"kind,omitempty"`                            // volume (the default), fs (a file system) or db (a database); the latter need no size
+	DiskClass     string                 `protobuf:"bytes,12,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"` // these three as in Volume
+	ColdClass     string                 `protobuf:"bytes,13,opt,name=cold_class,json=coldClass,proto3" json:"cold_class,omitempty"`
+	ColdAfter     *durationpb.Duration   `protobuf:"bytes,14,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6029,7 +6254,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6042,7 +6267,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -6122,17 +6347,42 @@ func (x *CreateVolumeRequest) GetKind() string {
 	return ""
 }
 
+func (x *CreateVolumeRequest) GetDiskClass() string {
+	if x != nil {
+		return x.DiskClass
+	}
+	return ""
+}
+
+func (x *CreateVolumeRequest) GetColdClass() string {
+	if x != nil {
+		return x.ColdClass
+	}
+	return ""
+}
+
+func (x *CreateVolumeRequest) GetColdAfter() *durationpb.Duration {
+	if x != nil {
+		return x.ColdAfter
+	}
+	return nil
+}
+
 type SetRedundancyRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Redundancy    string                 `protobuf:"bytes,2,opt,name=redundancy,proto3" json:"redundancy,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Redundancy string                 `protobuf:"bytes,2,opt,name=redundancy,proto3" json:"redundancy,omitempty"` // may be empty if a field below is present
+	// As in Volume. An absent field stays as it is.
+	DiskClass     *string              `protobuf:"bytes,3,opt,name=disk_class,json=diskClass,proto3,oneof" json:"disk_class,omitempty"`
+	ColdClass     *string              `protobuf:"bytes,4,opt,name=cold_class,json=coldClass,proto3,oneof" json:"cold_class,omitempty"`
+	ColdAfter     *durationpb.Duration `protobuf:"bytes,5,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetRedundancyRequest) Reset() {
 	*x = SetRedundancyRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6144,7 +6394,7 @@ func (x *SetRedundancyRequest) String() string {
 func (*SetRedundancyRequest) ProtoMessage() {}
 
 func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6157,7 +6407,7 @@ func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRedundancyRequest.ProtoReflect.Descriptor instead.
 func (*SetRedundancyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SetRedundancyRequest) GetName() string {
@@ -6174,6 +6424,27 @@ func (x *SetRedundancyRequest) GetRedundancy() string {
 	return ""
 }
 
+func (x *SetRedundancyRequest) GetDiskClass() string {
+	if x != nil && x.DiskClass != nil {
+		return *x.DiskClass
+	}
+	return ""
+}
+
+func (x *SetRedundancyRequest) GetColdClass() string {
+	if x != nil && x.ColdClass != nil {
+		return *x.ColdClass
+	}
+	return ""
+}
+
+func (x *SetRedundancyRequest) GetColdAfter() *durationpb.Duration {
+	if x != nil {
+		return x.ColdAfter
+	}
+	return nil
+}
+
 type RecoverVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -6183,7 +6454,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6195,7 +6466,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6208,7 +6479,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -6229,7 +6500,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6241,7 +6512,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6254,7 +6525,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -6289,7 +6560,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6301,7 +6572,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6314,7 +6585,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -6347,7 +6618,7 @@ type CountMediaRequest struct {
 
 func (x *CountMediaRequest) Reset() {
 	*x = CountMediaRequest{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6359,7 +6630,7 @@ func (x *CountMediaRequest) String() string {
 func (*CountMediaRequest) ProtoMessage() {}
 
 func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6372,7 +6643,7 @@ func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
 func (*CountMediaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *CountMediaRequest) GetNames() []string {
@@ -6391,7 +6662,7 @@ type CountMediaResponse struct {
 
 func (x *CountMediaResponse) Reset() {
 	*x = CountMediaResponse{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6403,7 +6674,7 @@ func (x *CountMediaResponse) String() string {
 func (*CountMediaResponse) ProtoMessage() {}
 
 func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6416,7 +6687,7 @@ func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
 func (*CountMediaResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *CountMediaResponse) GetVolumes() []*Volume {
@@ -6436,7 +6707,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6448,7 +6719,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6461,7 +6732,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -6488,7 +6759,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6500,7 +6771,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6513,7 +6784,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -6541,7 +6812,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6553,7 +6824,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6566,7 +6837,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -6602,7 +6873,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6614,7 +6885,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6627,7 +6898,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -6669,7 +6940,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6681,7 +6952,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6694,7 +6965,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -6729,7 +7000,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6741,7 +7012,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6754,7 +7025,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -6793,7 +7064,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6805,7 +7076,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6818,7 +7089,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -6896,7 +7167,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6908,7 +7179,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6921,7 +7192,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -7063,7 +7334,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7075,7 +7346,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7088,7 +7359,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -7135,7 +7406,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7147,7 +7418,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7160,7 +7431,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -7182,7 +7453,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7194,7 +7465,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7207,7 +7478,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -7239,7 +7510,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7251,7 +7522,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7264,7 +7535,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 type SettleGroupRequest struct {
@@ -7277,7 +7548,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7289,7 +7560,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7302,7 +7573,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -7330,7 +7601,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7342,7 +7613,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7355,7 +7626,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -7391,7 +7662,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7403,7 +7674,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7416,7 +7687,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -7459,7 +7730,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7471,7 +7742,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7484,7 +7755,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -7526,7 +7797,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7538,7 +7809,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7551,7 +7822,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -7586,7 +7857,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7598,7 +7869,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7611,7 +7882,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -7644,7 +7915,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7656,7 +7927,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7669,7 +7940,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -7689,7 +7960,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7701,7 +7972,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7714,7 +7985,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -7741,7 +8012,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7753,7 +8024,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7766,7 +8037,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -7797,7 +8068,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7809,7 +8080,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7822,7 +8093,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -7876,7 +8147,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7888,7 +8159,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7901,7 +8172,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -7921,7 +8192,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7933,7 +8204,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7946,7 +8217,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -7972,7 +8243,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7984,7 +8255,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7997,7 +8268,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -8020,7 +8291,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8032,7 +8303,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8045,7 +8316,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Child) GetName() string {
@@ -8097,7 +8368,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8109,7 +8380,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8122,7 +8393,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -8178,7 +8449,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8190,7 +8461,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8203,7 +8474,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -8238,7 +8509,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8250,7 +8521,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8263,7 +8534,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -8298,7 +8569,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8310,7 +8581,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8323,7 +8594,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -8357,7 +8628,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8369,7 +8640,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8382,7 +8653,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -8408,7 +8679,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8420,7 +8691,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8433,7 +8704,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -8456,7 +8727,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8468,7 +8739,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8481,7 +8752,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -8530,7 +8801,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8542,7 +8813,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8555,7 +8826,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -8593,7 +8864,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8605,7 +8876,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8618,7 +8889,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -8673,7 +8944,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8685,7 +8956,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8698,7 +8969,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -8723,7 +8994,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8735,7 +9006,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8748,7 +9019,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 type KeepImportRequest struct {
@@ -8761,7 +9032,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8773,7 +9044,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8786,7 +9057,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -8811,7 +9082,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8823,7 +9094,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8836,7 +9107,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 type Entry struct {
@@ -8856,13 +9127,14 @@ type Entry struct {
 	MappedBytes   *int64 `protobuf:"varint,40,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"`
 	Versions      *int32 `protobuf:"varint,41,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
 	Server        string `protobuf:"bytes,42,opt,name=server,proto3" json:"server,omitempty"`
+	Health        string `protobuf:"bytes,43,opt,name=health,proto3" json:"health,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8874,7 +9146,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8887,7 +9159,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *Entry) GetPath() string {
@@ -8988,6 +9260,13 @@ func (x *Entry) GetServer() string {
 	return ""
 }
 
+func (x *Entry) GetHealth() string {
+	if x != nil {
+		return x.Health
+	}
+	return ""
+}
+
 type MakeDirectoryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -8999,7 +9278,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9011,7 +9290,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9024,7 +9303,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -9057,7 +9336,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9069,7 +9348,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9082,7 +9361,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -9100,7 +9379,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9112,7 +9391,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9125,7 +9404,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 type ListDirectoryRequest struct {
@@ -9140,7 +9419,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9152,7 +9431,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9165,7 +9444,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -9206,7 +9485,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9218,7 +9497,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9231,7 +9510,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -9258,7 +9537,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9270,7 +9549,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9283,7 +9562,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -9312,7 +9591,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9324,7 +9603,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9337,7 +9616,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -9378,7 +9657,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9390,7 +9669,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9403,7 +9682,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -9430,7 +9709,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9442,7 +9721,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9455,7 +9734,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -9487,7 +9766,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9499,7 +9778,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9512,7 +9791,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -9568,7 +9847,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9580,7 +9859,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9593,7 +9872,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -9628,7 +9907,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9640,7 +9919,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9653,7 +9932,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -9687,7 +9966,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9699,7 +9978,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9712,7 +9991,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -9739,7 +10018,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9751,7 +10030,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9764,7 +10043,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -9800,7 +10079,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9812,7 +10091,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9825,7 +10104,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -9916,7 +10195,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9928,7 +10207,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9941,7 +10220,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -9975,7 +10254,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9987,7 +10266,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10000,7 +10279,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -10027,7 +10306,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10039,7 +10318,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10052,7 +10331,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -10081,7 +10360,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10093,7 +10372,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10106,7 +10385,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -10148,7 +10427,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10160,7 +10439,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10173,7 +10452,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -10207,7 +10486,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10219,7 +10498,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10232,7 +10511,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -10265,7 +10544,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10277,7 +10556,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10290,7 +10569,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *User) GetName() string {
@@ -10362,7 +10641,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10374,7 +10653,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10387,7 +10666,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -10433,7 +10712,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10445,7 +10724,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10458,7 +10737,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{163}
 }
 
 type ListUsersResponse struct {
@@ -10470,7 +10749,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10482,7 +10761,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10495,7 +10774,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -10517,7 +10796,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10529,7 +10808,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10542,7 +10821,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -10583,7 +10862,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10595,7 +10874,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10608,7 +10887,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -10635,7 +10914,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10647,7 +10926,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10660,7 +10939,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -10689,7 +10968,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10701,7 +10980,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10714,7 +10993,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -10754,7 +11033,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10766,7 +11045,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10779,7 +11058,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -10797,7 +11076,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10809,7 +11088,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10822,7 +11101,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 type Task struct {
@@ -10845,7 +11124,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10857,7 +11136,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10870,7 +11149,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *Task) GetId() string {
@@ -10966,7 +11245,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10978,7 +11257,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10991,7 +11270,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -11010,7 +11289,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11022,7 +11301,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11035,7 +11314,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -11054,7 +11333,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11066,7 +11345,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11079,7 +11358,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -11098,7 +11377,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11110,7 +11389,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11123,7 +11402,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -11158,7 +11437,7 @@ type Remote struct {
 
 func (x *Remote) Reset() {
 	*x = Remote{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11170,7 +11449,7 @@ func (x *Remote) String() string {
 func (*Remote) ProtoMessage() {}
 
 func (x *Remote) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11183,7 +11462,7 @@ func (x *Remote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remote.ProtoReflect.Descriptor instead.
 func (*Remote) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *Remote) GetName() string {
@@ -11329,7 +11608,7 @@ type CopyState struct {
 
 func (x *CopyState) Reset() {
 	*x = CopyState{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11341,7 +11620,7 @@ func (x *CopyState) String() string {
 func (*CopyState) ProtoMessage() {}
 
 func (x *CopyState) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11354,7 +11633,7 @@ func (x *CopyState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
 func (*CopyState) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *CopyState) GetMedium() string {
@@ -11475,7 +11754,7 @@ type RemoteSummary struct {
 
 func (x *RemoteSummary) Reset() {
 	*x = RemoteSummary{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11487,7 +11766,7 @@ func (x *RemoteSummary) String() string {
 func (*RemoteSummary) ProtoMessage() {}
 
 func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11500,7 +11779,7 @@ func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
 func (*RemoteSummary) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *RemoteSummary) GetName() string {
@@ -11558,7 +11837,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11570,7 +11849,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11583,7 +11862,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *Copy) GetId() string {
@@ -11729,7 +12008,7 @@ type RemoteWork struct {
 
 func (x *RemoteWork) Reset() {
 	*x = RemoteWork{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11741,7 +12020,7 @@ func (x *RemoteWork) String() string {
 func (*RemoteWork) ProtoMessage() {}
 
 func (x *RemoteWork) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11754,7 +12033,7 @@ func (x *RemoteWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
 func (*RemoteWork) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *RemoteWork) GetRemote() string {
@@ -11826,7 +12105,7 @@ type RemoteTasks struct {
 
 func (x *RemoteTasks) Reset() {
 	*x = RemoteTasks{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11838,7 +12117,7 @@ func (x *RemoteTasks) String() string {
 func (*RemoteTasks) ProtoMessage() {}
 
 func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11851,7 +12130,7 @@ func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
 func (*RemoteTasks) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *RemoteTasks) GetTasks() []*Task {
@@ -11904,7 +12183,7 @@ type RestoredCluster struct {
 
 func (x *RestoredCluster) Reset() {
 	*x = RestoredCluster{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11916,7 +12195,7 @@ func (x *RestoredCluster) String() string {
 func (*RestoredCluster) ProtoMessage() {}
 
 func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11929,7 +12208,7 @@ func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoredCluster.ProtoReflect.Descriptor instead.
 func (*RestoredCluster) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *RestoredCluster) GetId() string {
@@ -11984,7 +12263,7 @@ type AddRemoteRequest struct {
 
 func (x *AddRemoteRequest) Reset() {
 	*x = AddRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11996,7 +12275,7 @@ func (x *AddRemoteRequest) String() string {
 func (*AddRemoteRequest) ProtoMessage() {}
 
 func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12009,7 +12288,7 @@ func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
 func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *AddRemoteRequest) GetRemote() *Remote {
@@ -12036,7 +12315,7 @@ type CheckRemoteRequest struct {
 
 func (x *CheckRemoteRequest) Reset() {
 	*x = CheckRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12048,7 +12327,7 @@ func (x *CheckRemoteRequest) String() string {
 func (*CheckRemoteRequest) ProtoMessage() {}
 
 func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12061,7 +12340,7 @@ func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *CheckRemoteRequest) GetRemote() *Remote {
@@ -12086,7 +12365,7 @@ type CheckRemoteResponse struct {
 
 func (x *CheckRemoteResponse) Reset() {
 	*x = CheckRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12098,7 +12377,7 @@ func (x *CheckRemoteResponse) String() string {
 func (*CheckRemoteResponse) ProtoMessage() {}
 
 func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12111,7 +12390,7 @@ func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
 func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 type ListRemotesRequest struct {
@@ -12122,7 +12401,7 @@ type ListRemotesRequest struct {
 
 func (x *ListRemotesRequest) Reset() {
 	*x = ListRemotesRequest{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12134,7 +12413,7 @@ func (x *ListRemotesRequest) String() string {
 func (*ListRemotesRequest) ProtoMessage() {}
 
 func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12147,7 +12426,7 @@ func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 type ListRemotesResponse struct {
@@ -12161,7 +12440,7 @@ type ListRemotesResponse struct {
 
 func (x *ListRemotesResponse) Reset() {
 	*x = ListRemotesResponse{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12173,7 +12452,7 @@ func (x *ListRemotesResponse) String() string {
 func (*ListRemotesResponse) ProtoMessage() {}
 
 func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12186,7 +12465,7 @@ func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *ListRemotesResponse) GetRemotes() []*Remote {
@@ -12220,7 +12499,7 @@ type SetRemoteRateRequest struct {
 
 func (x *SetRemoteRateRequest) Reset() {
 	*x = SetRemoteRateRequest{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12232,7 +12511,7 @@ func (x *SetRemoteRateRequest) String() string {
 func (*SetRemoteRateRequest) ProtoMessage() {}
 
 func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12245,7 +12524,7 @@ func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *SetRemoteRateRequest) GetName() string {
@@ -12272,7 +12551,7 @@ type RemoveRemoteRequest struct {
 
 func (x *RemoveRemoteRequest) Reset() {
 	*x = RemoveRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12284,7 +12563,7 @@ func (x *RemoveRemoteRequest) String() string {
 func (*RemoveRemoteRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12297,7 +12576,7 @@ func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *RemoveRemoteRequest) GetName() string {
@@ -12322,7 +12601,7 @@ type RemoveRemoteResponse struct {
 
 func (x *RemoveRemoteResponse) Reset() {
 	*x = RemoveRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12334,7 +12613,7 @@ func (x *RemoveRemoteResponse) String() string {
 func (*RemoveRemoteResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12347,7 +12626,7 @@ func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 type CopyToRemoteRequest struct {
@@ -12361,7 +12640,7 @@ type CopyToRemoteRequest struct {
 
 func (x *CopyToRemoteRequest) Reset() {
 	*x = CopyToRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12373,7 +12652,7 @@ func (x *CopyToRemoteRequest) String() string {
 func (*CopyToRemoteRequest) ProtoMessage() {}
 
 func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12386,7 +12665,7 @@ func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *CopyToRemoteRequest) GetRemote() string {
@@ -12423,7 +12702,7 @@ type SetRemoteScheduleRequest struct {
 
 func (x *SetRemoteScheduleRequest) Reset() {
 	*x = SetRemoteScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12435,7 +12714,7 @@ func (x *SetRemoteScheduleRequest) String() string {
 func (*SetRemoteScheduleRequest) ProtoMessage() {}
 
 func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12448,7 +12727,7 @@ func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *SetRemoteScheduleRequest) GetRemote() string {
@@ -12504,7 +12783,7 @@ type RemoteRule struct {
 
 func (x *RemoteRule) Reset() {
 	*x = RemoteRule{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12516,7 +12795,7 @@ func (x *RemoteRule) String() string {
 func (*RemoteRule) ProtoMessage() {}
 
 func (x *RemoteRule) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12529,7 +12808,7 @@ func (x *RemoteRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
 func (*RemoteRule) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *RemoteRule) GetName() string {
@@ -12606,7 +12885,7 @@ type UnprotectedMedia struct {
 
 func (x *UnprotectedMedia) Reset() {
 	*x = UnprotectedMedia{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12618,7 +12897,7 @@ func (x *UnprotectedMedia) String() string {
 func (*UnprotectedMedia) ProtoMessage() {}
 
 func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12631,7 +12910,7 @@ func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
 func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *UnprotectedMedia) GetCount() int32 {
@@ -12661,7 +12940,7 @@ type SetRemoteRuleRequest struct {
 
 func (x *SetRemoteRuleRequest) Reset() {
 	*x = SetRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12673,7 +12952,7 @@ func (x *SetRemoteRuleRequest) String() string {
 func (*SetRemoteRuleRequest) ProtoMessage() {}
 
 func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12686,7 +12965,7 @@ func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *SetRemoteRuleRequest) GetName() string {
@@ -12734,7 +13013,7 @@ type SetRemoteRuleResponse struct {
 
 func (x *SetRemoteRuleResponse) Reset() {
 	*x = SetRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12746,7 +13025,7 @@ func (x *SetRemoteRuleResponse) String() string {
 func (*SetRemoteRuleResponse) ProtoMessage() {}
 
 func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12759,7 +13038,7 @@ func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
@@ -12787,7 +13066,7 @@ type UpdateRemoteRuleRequest struct {
 
 func (x *UpdateRemoteRuleRequest) Reset() {
 	*x = UpdateRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12799,7 +13078,7 @@ func (x *UpdateRemoteRuleRequest) String() string {
 func (*UpdateRemoteRuleRequest) ProtoMessage() {}
 
 func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12812,7 +13091,7 @@ func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *UpdateRemoteRuleRequest) GetName() string {
@@ -12845,7 +13124,7 @@ type RemoveRemoteRuleRequest struct {
 
 func (x *RemoveRemoteRuleRequest) Reset() {
 	*x = RemoveRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12857,7 +13136,7 @@ func (x *RemoveRemoteRuleRequest) String() string {
 func (*RemoveRemoteRuleRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12870,7 +13149,7 @@ func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *RemoveRemoteRuleRequest) GetName() string {
@@ -12888,7 +13167,7 @@ type RemoveRemoteRuleResponse struct {
 
 func (x *RemoveRemoteRuleResponse) Reset() {
 	*x = RemoveRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12900,7 +13179,7 @@ func (x *RemoveRemoteRuleResponse) String() string {
 func (*RemoveRemoteRuleResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12913,7 +13192,7 @@ func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 type ListRemoteRulesRequest struct {
@@ -12924,7 +13203,7 @@ type ListRemoteRulesRequest struct {
 
 func (x *ListRemoteRulesRequest) Reset() {
 	*x = ListRemoteRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12936,7 +13215,7 @@ func (x *ListRemoteRulesRequest) String() string {
 func (*ListRemoteRulesRequest) ProtoMessage() {}
 
 func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12949,7 +13228,7 @@ func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 type ListRemoteRulesResponse struct {
@@ -12962,7 +13241,7 @@ type ListRemoteRulesResponse struct {
 
 func (x *ListRemoteRulesResponse) Reset() {
 	*x = ListRemoteRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12974,7 +13253,7 @@ func (x *ListRemoteRulesResponse) String() string {
 func (*ListRemoteRulesResponse) ProtoMessage() {}
 
 func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12987,7 +13266,7 @@ func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
@@ -13014,7 +13293,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13026,7 +13305,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13039,7 +13318,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -13067,7 +13346,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13079,7 +13358,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13092,7 +13371,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -13130,7 +13409,7 @@ type RemoteScrub struct {
 
 func (x *RemoteScrub) Reset() {
 	*x = RemoteScrub{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13142,7 +13421,7 @@ func (x *RemoteScrub) String() string {
 func (*RemoteScrub) ProtoMessage() {}
 
 func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13155,7 +13434,7 @@ func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteScrub.ProtoReflect.Descriptor instead.
 func (*RemoteScrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *RemoteScrub) GetOff() bool {
@@ -13206,7 +13485,7 @@ type SetRemoteScrubRequest struct {
 
 func (x *SetRemoteScrubRequest) Reset() {
 	*x = SetRemoteScrubRequest{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13218,7 +13497,7 @@ func (x *SetRemoteScrubRequest) String() string {
 func (*SetRemoteScrubRequest) ProtoMessage() {}
 
 func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13231,7 +13510,7 @@ func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScrubRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScrubRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *SetRemoteScrubRequest) GetName() string {
@@ -13284,7 +13563,7 @@ type RestoreLoss struct {
 
 func (x *RestoreLoss) Reset() {
 	*x = RestoreLoss{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13296,7 +13575,7 @@ func (x *RestoreLoss) String() string {
 func (*RestoreLoss) ProtoMessage() {}
 
 func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13309,7 +13588,7 @@ func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreLoss.ProtoReflect.Descriptor instead.
 func (*RestoreLoss) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *RestoreLoss) GetBytes() int64 {
@@ -13364,7 +13643,7 @@ type LostRange struct {
 
 func (x *LostRange) Reset() {
 	*x = LostRange{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13376,7 +13655,7 @@ func (x *LostRange) String() string {
 func (*LostRange) ProtoMessage() {}
 
 func (x *LostRange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13389,7 +13668,7 @@ func (x *LostRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostRange.ProtoReflect.Descriptor instead.
 func (*LostRange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *LostRange) GetOffset() int64 {
@@ -13418,7 +13697,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13430,7 +13709,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13443,7 +13722,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -13493,7 +13772,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13505,7 +13784,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13518,7 +13797,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -13611,7 +13890,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13623,7 +13902,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13636,7 +13915,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -13690,7 +13969,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13702,7 +13981,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13715,7 +13994,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *MountRequest) GetName() string {
@@ -13773,7 +14052,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13785,7 +14064,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13798,7 +14077,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *MountInfo) GetName() string {
@@ -13846,7 +14125,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13858,7 +14137,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13871,7 +14150,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -13896,7 +14175,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13908,7 +14187,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13921,7 +14200,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 type ListMountsRequest struct {
@@ -13932,7 +14211,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13944,7 +14223,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13957,7 +14236,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 type ListMountsResponse struct {
@@ -13969,7 +14248,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13981,7 +14260,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13994,7 +14273,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -14013,7 +14292,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14025,7 +14304,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14038,7 +14317,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -14060,7 +14339,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14072,7 +14351,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14085,7 +14364,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -14136,7 +14415,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14148,7 +14427,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14161,7 +14440,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -14258,7 +14537,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14270,7 +14549,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14283,7 +14562,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -14309,7 +14588,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14321,7 +14600,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14334,7 +14613,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -14353,7 +14632,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14365,7 +14644,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14378,7 +14657,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -14396,7 +14675,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14408,7 +14687,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14421,7 +14700,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -14435,13 +14714,14 @@ type GetCapacityResponse struct {
 	FreeBytes        int64                  `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	DefaultReplicas  int32                  `protobuf:"varint,7,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`
 	Stale            bool                   `protobuf:"varint,8,opt,name=stale,proto3" json:"stale,omitempty"` // the catalog has not answered: version_bytes is as last known, or 0
+	Classes          []*ClassSpace          `protobuf:"bytes,9,rep,name=classes,proto3" json:"classes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14453,7 +14733,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14466,7 +14746,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -14525,6 +14805,13 @@ func (x *GetCapacityResponse) GetStale() bool {
 	return false
 }
 
+func (x *GetCapacityResponse) GetClasses() []*ClassSpace {
+	if x != nil {
+		return x.Classes
+	}
+	return nil
+}
+
 type GetMediumHealthRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -14534,7 +14821,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14546,7 +14833,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14559,7 +14846,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -14585,7 +14872,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14597,7 +14884,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14610,7 +14897,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -14675,7 +14962,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14687,7 +14974,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14700,7 +14987,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -14789,7 +15076,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14801,7 +15088,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14814,7 +15101,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -14835,7 +15122,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14847,7 +15134,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14860,7 +15147,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -14900,7 +15187,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14912,7 +15199,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14925,7 +15212,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *Client) GetProtocol() string {
@@ -15009,7 +15296,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15021,7 +15308,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15034,7 +15321,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *Mirror) GetName() string {
@@ -15171,7 +15458,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15183,7 +15470,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15196,7 +15483,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -15257,7 +15544,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15269,7 +15556,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15282,7 +15569,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -15301,7 +15588,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15313,7 +15600,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15326,7 +15613,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -15346,7 +15633,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15358,7 +15645,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15371,7 +15658,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -15399,7 +15686,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15411,7 +15698,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15424,7 +15711,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -15458,7 +15745,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15470,7 +15757,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15483,7 +15770,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -15509,7 +15796,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15521,7 +15808,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15534,7 +15821,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -15553,7 +15840,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15565,7 +15852,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15578,7 +15865,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -15598,7 +15885,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15610,7 +15897,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15623,7 +15910,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -15650,7 +15937,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15662,7 +15949,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15675,7 +15962,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -15701,7 +15988,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15713,7 +16000,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15726,7 +16013,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -15748,7 +16035,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15760,7 +16047,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15773,7 +16060,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -15814,7 +16101,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15826,7 +16113,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15839,7 +16126,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -15871,7 +16158,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15883,7 +16170,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15896,7 +16183,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -15962,7 +16249,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15974,7 +16261,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15987,7 +16274,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -16039,7 +16326,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16051,7 +16338,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16064,7 +16351,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -16122,7 +16409,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16134,7 +16421,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16147,7 +16434,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -16197,7 +16484,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16209,7 +16496,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16222,7 +16509,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -16261,7 +16548,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16273,7 +16560,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16286,7 +16573,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{249}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 type GetMirrorPagesRequest struct {
@@ -16303,7 +16590,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16315,7 +16602,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16328,7 +16615,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{250}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -16386,7 +16673,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16398,7 +16685,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16411,7 +16698,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{251}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -16456,7 +16743,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16468,7 +16755,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16481,7 +16768,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{252}
+	return file_atoll_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -16535,7 +16822,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16547,7 +16834,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16560,7 +16847,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{253}
+	return file_atoll_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -16581,7 +16868,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16593,7 +16880,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16606,7 +16893,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{254}
+	return file_atoll_proto_rawDescGZIP(), []int{255}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -16644,7 +16931,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16656,7 +16943,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16669,7 +16956,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{255}
+	return file_atoll_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -16727,7 +17014,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16739,7 +17026,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16752,7 +17039,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{256}
+	return file_atoll_proto_rawDescGZIP(), []int{257}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -16789,7 +17076,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16801,7 +17088,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16814,7 +17101,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{257}
+	return file_atoll_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *Key) GetKey() []byte {
@@ -16865,7 +17152,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16877,7 +17164,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16890,7 +17177,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{258}
+	return file_atoll_proto_rawDescGZIP(), []int{259}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -16940,7 +17227,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16952,7 +17239,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16965,7 +17252,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{259}
+	return file_atoll_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -17012,7 +17299,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17024,7 +17311,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17037,7 +17324,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{260}
+	return file_atoll_proto_rawDescGZIP(), []int{261}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -17100,7 +17387,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17112,7 +17399,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17125,7 +17412,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{261}
+	return file_atoll_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -17158,7 +17445,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17170,7 +17457,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17183,7 +17470,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{262}
+	return file_atoll_proto_rawDescGZIP(), []int{263}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -17201,7 +17488,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17213,7 +17500,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17226,7 +17513,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{263}
+	return file_atoll_proto_rawDescGZIP(), []int{264}
 }
 
 type AddNodeResponse struct {
@@ -17239,7 +17526,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17251,7 +17538,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17264,7 +17551,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{264}
+	return file_atoll_proto_rawDescGZIP(), []int{265}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -17346,8 +17633,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
-	"\x10GetStatusRequest\"\x84\n" +
-	"\n" +
+	"\x10GetStatusRequest\"\xf0\v\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -17388,18 +17674,27 @@ const file_atoll_proto_rawDesc = "" +
 	"encryption\x121\n" +
 	"\aremotes\x18x \x03(\v2\x17.atoll.v1.RemoteSummaryR\aremotes\x12=\n" +
 	"\vunprotected\x18\xe6\x01 \x01(\v2\x1a.atoll.v1.UnprotectedMediaR\vunprotected\x12!\n" +
-	"\fformat_level\x18\x1f \x01(\x05R\vformatLevel\"1\n" +
+	"\fformat_level\x18\x1f \x01(\x05R\vformatLevel\x12)\n" +
+	"\x06causes\x18  \x03(\v2\x11.atoll.v1.ProblemR\x06causes\x12#\n" +
+	"\rservers_total\x18! \x01(\x05R\fserversTotal\x12&\n" +
+	"\x0fraw_other_bytes\x18\" \x01(\x03R\rrawOtherBytes\x12\x1e\n" +
+	"\n" +
+	"durability\x18# \x01(\tR\n" +
+	"durability\x12\"\n" +
+	"\favailability\x18$ \x01(\tR\favailability\x12.\n" +
+	"\aclasses\x18( \x03(\v2\x14.atoll.v1.ClassSpaceR\aclasses\"1\n" +
 	"\x16FinalizeUpgradeRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\"V\n" +
 	"\x17FinalizeUpgradeResponse\x12%\n" +
 	"\x0eprevious_level\x18\x01 \x01(\x05R\rpreviousLevel\x12\x14\n" +
-	"\x05level\x18\x02 \x01(\x05R\x05level\"w\n" +
+	"\x05level\x18\x02 \x01(\x05R\x05level\"\xae\x01\n" +
 	"\aProblem\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x16\n" +
 	"\x06object\x18\x03 \x01(\tR\x06object\x12\x12\n" +
 	"\x04text\x18\x04 \x01(\tR\x04text\x12\x10\n" +
-	"\x03fix\x18\x05 \x01(\tR\x03fix\"\xa1\x01\n" +
+	"\x03fix\x18\x05 \x01(\tR\x03fix\x125\n" +
+	"\fconsequences\x18\x06 \x03(\v2\x11.atoll.v1.ProblemR\fconsequences\"\xa1\x01\n" +
 	"\x06Repair\x12\x14\n" +
 	"\x05moves\x18\x01 \x01(\x05R\x05moves\x12\x12\n" +
 	"\x04lost\x18\x02 \x01(\x05R\x04lost\x12\x14\n" +
@@ -17419,7 +17714,16 @@ const file_atoll_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x16\n" +
-	"\x06clones\x18\x04 \x03(\tR\x06clones\"\xbb\x02\n" +
+	"\x06clones\x18\x04 \x03(\tR\x06clones\"\xd6\x01\n" +
+	"\n" +
+	"ClassSpace\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
+	"\bnodes_up\x18\x02 \x01(\x05R\anodesUp\x12\x1f\n" +
+	"\vnodes_total\x18\x03 \x01(\x05R\n" +
+	"nodesTotal\x12&\n" +
+	"\x0fraw_total_bytes\x18\x04 \x01(\x03R\rrawTotalBytes\x12$\n" +
+	"\x0eraw_free_bytes\x18\x05 \x01(\x03R\frawFreeBytes\x12*\n" +
+	"\x11usable_free_bytes\x18\x06 \x01(\x03R\x0fusableFreeBytes\"\xcb\x02\n" +
 	"\aProcess\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x10\n" +
@@ -17434,10 +17738,11 @@ const file_atoll_proto_rawDesc = "" +
 	" \x01(\bR\tanswering\x12\x14\n" +
 	"\x05media\x18\v \x01(\x05R\x05media\x12\x12\n" +
 	"\x04work\x18\f \x01(\x03R\x04work\x12\x14\n" +
-	"\x05redis\x18< \x01(\tR\x05redis\"\x12\n" +
+	"\x05redis\x18< \x01(\tR\x05redis\x12\x0e\n" +
+	"\x02s3\x18= \x01(\tR\x02s3\"\x12\n" +
 	"\x10ListNodesRequest\"9\n" +
 	"\x11ListNodesResponse\x12$\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x0e.atoll.v1.NodeR\x05nodes\"\xda\x06\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x0e.atoll.v1.NodeR\x05nodes\"\xf9\x06\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x0e\n" +
@@ -17475,18 +17780,25 @@ const file_atoll_proto_rawDesc = "" +
 	"down_since\x18\x1a \x01(\v2\x1a.google.protobuf.TimestampR\tdownSince\x12\x12\n" +
 	"\x04heir\x18\x1b \x01(\rR\x04heir\x12\x16\n" +
 	"\x06remove\x18\x1c \x01(\bR\x06remove\x12.\n" +
-	"\bincoming\x18< \x03(\v2\x12.atoll.v1.NodeMoveR\bincoming\"R\n" +
+	"\bincoming\x18< \x03(\v2\x12.atoll.v1.NodeMoveR\bincoming\x12\x1d\n" +
+	"\n" +
+	"disk_class\x18\x1d \x01(\tR\tdiskClass\"R\n" +
 	"\bNodeMove\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1a\n" +
-	"\bcopysets\x18\x03 \x01(\x05R\bcopysets\"b\n" +
+	"\bcopysets\x18\x03 \x01(\x05R\bcopysets\"\x95\x01\n" +
 	"\x0eSetNodeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x12\n" +
 	"\x04heir\x18\x03 \x01(\rR\x04heir\x12\x16\n" +
-	"\x06remove\x18\x04 \x01(\bR\x06remove\"$\n" +
+	"\x06remove\x18\x04 \x01(\bR\x06remove\x12\"\n" +
+	"\n" +
+	"disk_class\x18\x05 \x01(\tH\x00R\tdiskClass\x88\x01\x01B\r\n" +
+	"\v_disk_class\"C\n" +
 	"\x0eAddDiskRequest\x12\x12\n" +
-	"\x04path\x18\x01 \x01(\tR\x04path\"\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
+	"\n" +
+	"disk_class\x18\x02 \x01(\tR\tdiskClass\"\x12\n" +
 	"\x10GetConfigRequest\"B\n" +
 	"\x11GetConfigResponse\x12-\n" +
 	"\bsettings\x18\x01 \x03(\v2\x11.atoll.v1.SettingR\bsettings\"I\n" +
@@ -17664,7 +17976,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xcf\f\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xd4\x0e\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -17722,7 +18034,17 @@ const file_atoll_proto_rawDesc = "" +
 	"incomplete\x18y \x01(\bR\n" +
 	"incomplete\x12\x17\n" +
 	"\x06mirror\x18\x8c\x01 \x01(\tR\x06mirror\x12&\n" +
-	"\x0emirror_version\x18\x8d\x01 \x01(\x04R\rmirrorVersion\x1a=\n" +
+	"\x0emirror_version\x18\x8d\x01 \x01(\x04R\rmirrorVersion\x12\x16\n" +
+	"\x06health\x18$ \x01(\tR\x06health\x12\x1d\n" +
+	"\n" +
+	"disk_class\x18( \x01(\tR\tdiskClass\x12\x1d\n" +
+	"\n" +
+	"cold_class\x18) \x01(\tR\tcoldClass\x128\n" +
+	"\n" +
+	"cold_after\x18* \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12\"\n" +
+	"\n" +
+	"cold_bytes\x18+ \x01(\x03H\vR\tcoldBytes\x88\x01\x01\x12,\n" +
+	"\x0fmisplaced_bytes\x18, \x01(\x03H\fR\x0emisplacedBytes\x88\x01\x01\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -17739,7 +18061,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\x12_reclaimable_bytesB\x0e\n" +
 	"\f_coded_bytesB\f\n" +
 	"\n" +
-	"_raw_bytes\"\xa2\x01\n" +
+	"_raw_bytesB\r\n" +
+	"\v_cold_bytesB\x12\n" +
+	"\x10_misplaced_bytes\"\xa2\x01\n" +
 	"\n" +
 	"Attachment\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -17776,7 +18100,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\"%\n" +
 	"\x13WatchFreezeResponse\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xbd\x03\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xb5\x04\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -17795,15 +18119,29 @@ const file_atoll_proto_rawDesc = "" +
 	"redundancy\x18\n" +
 	" \x01(\tR\n" +
 	"redundancy\x12\x12\n" +
-	"\x04kind\x18\v \x01(\tR\x04kind\x1a=\n" +
+	"\x04kind\x18\v \x01(\tR\x04kind\x12\x1d\n" +
+	"\n" +
+	"disk_class\x18\f \x01(\tR\tdiskClass\x12\x1d\n" +
+	"\n" +
+	"cold_class\x18\r \x01(\tR\tcoldClass\x128\n" +
+	"\n" +
+	"cold_after\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"J\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xea\x01\n" +
 	"\x14SetRedundancyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
 	"redundancy\x18\x02 \x01(\tR\n" +
-	"redundancy\"*\n" +
+	"redundancy\x12\"\n" +
+	"\n" +
+	"disk_class\x18\x03 \x01(\tH\x00R\tdiskClass\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"cold_class\x18\x04 \x01(\tH\x01R\tcoldClass\x88\x01\x01\x128\n" +
+	"\n" +
+	"cold_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\tcoldAfterB\r\n" +
+	"\v_disk_classB\r\n" +
+	"\v_cold_class\"*\n" +
 	"\x14RecoverVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"M\n" +
 	"\x11MoveVolumeRequest\x12\x12\n" +
@@ -18016,7 +18354,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x11KeepImportRequest\x12\x1b\n" +
 	"\timport_id\x18\x01 \x01(\tR\bimportId\x12\x16\n" +
 	"\x06medium\x18\x02 \x01(\tR\x06medium\"\x14\n" +
-	"\x12KeepImportResponse\"\x96\x04\n" +
+	"\x12KeepImportResponse\"\xae\x04\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1b\n" +
@@ -18037,7 +18375,8 @@ const file_atoll_proto_rawDesc = "" +
 	"incomplete\x12&\n" +
 	"\fmapped_bytes\x18( \x01(\x03H\x00R\vmappedBytes\x88\x01\x01\x12\x1f\n" +
 	"\bversions\x18) \x01(\x05H\x01R\bversions\x88\x01\x01\x12\x16\n" +
-	"\x06server\x18* \x01(\tR\x06server\x1a=\n" +
+	"\x06server\x18* \x01(\tR\x06server\x12\x16\n" +
+	"\x06health\x18+ \x01(\tR\x06health\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -18470,7 +18809,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04from\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\"5\n" +
 	"\x19GetHistorySamplesResponse\x12\x18\n" +
 	"\asamples\x18\x01 \x01(\fR\asamples\"\x14\n" +
-	"\x12GetCapacityRequest\"\xae\x02\n" +
+	"\x12GetCapacityRequest\"\xde\x02\n" +
 	"\x13GetCapacityResponse\x12\x1f\n" +
 	"\vtotal_bytes\x18\x01 \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
@@ -18482,7 +18821,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"free_bytes\x18\x06 \x01(\x03R\tfreeBytes\x12)\n" +
 	"\x10default_replicas\x18\a \x01(\x05R\x0fdefaultReplicas\x12\x14\n" +
-	"\x05stale\x18\b \x01(\bR\x05stale\",\n" +
+	"\x05stale\x18\b \x01(\bR\x05stale\x12.\n" +
+	"\aclasses\x18\t \x03(\v2\x14.atoll.v1.ClassSpaceR\aclasses\",\n" +
 	"\x16GetMediumHealthRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\xf6\x01\n" +
 	"\x17GetMediumHealthResponse\x12\x16\n" +
@@ -18881,7 +19221,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 274)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 275)
 var file_atoll_proto_goTypes = []any{
 	(*DrainHostRequest)(nil),          // 0: atoll.v1.DrainHostRequest
 	(*DrainHostResponse)(nil),         // 1: atoll.v1.DrainHostResponse
@@ -18909,690 +19249,698 @@ var file_atoll_proto_goTypes = []any{
 	(*Repair)(nil),                    // 23: atoll.v1.Repair
 	(*Scrub)(nil),                     // 24: atoll.v1.Scrub
 	(*KeptMedium)(nil),                // 25: atoll.v1.KeptMedium
-	(*Process)(nil),                   // 26: atoll.v1.Process
-	(*ListNodesRequest)(nil),          // 27: atoll.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),         // 28: atoll.v1.ListNodesResponse
-	(*Node)(nil),                      // 29: atoll.v1.Node
-	(*NodeMove)(nil),                  // 30: atoll.v1.NodeMove
-	(*SetNodeRequest)(nil),            // 31: atoll.v1.SetNodeRequest
-	(*AddDiskRequest)(nil),            // 32: atoll.v1.AddDiskRequest
-	(*GetConfigRequest)(nil),          // 33: atoll.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),         // 34: atoll.v1.GetConfigResponse
-	(*Setting)(nil),                   // 35: atoll.v1.Setting
-	(*SetConfigRequest)(nil),          // 36: atoll.v1.SetConfigRequest
-	(*SetConfigResponse)(nil),         // 37: atoll.v1.SetConfigResponse
-	(*ParseQuantityRequest)(nil),      // 38: atoll.v1.ParseQuantityRequest
-	(*ParseQuantityResponse)(nil),     // 39: atoll.v1.ParseQuantityResponse
-	(*DiagnoseRequest)(nil),           // 40: atoll.v1.DiagnoseRequest
-	(*DiagnoseResponse)(nil),          // 41: atoll.v1.DiagnoseResponse
-	(*Finding)(nil),                   // 42: atoll.v1.Finding
-	(*CreateTokenRequest)(nil),        // 43: atoll.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),       // 44: atoll.v1.CreateTokenResponse
-	(*JoinRequest)(nil),               // 45: atoll.v1.JoinRequest
-	(*JoinResponse)(nil),              // 46: atoll.v1.JoinResponse
-	(*ListControllersRequest)(nil),    // 47: atoll.v1.ListControllersRequest
-	(*ListControllersResponse)(nil),   // 48: atoll.v1.ListControllersResponse
-	(*Controller)(nil),                // 49: atoll.v1.Controller
-	(*AddControllerRequest)(nil),      // 50: atoll.v1.AddControllerRequest
-	(*RemoveControllerRequest)(nil),   // 51: atoll.v1.RemoveControllerRequest
-	(*TakeOfficeRequest)(nil),         // 52: atoll.v1.TakeOfficeRequest
-	(*TakeOfficeResponse)(nil),        // 53: atoll.v1.TakeOfficeResponse
-	(*LeaveOfficeRequest)(nil),        // 54: atoll.v1.LeaveOfficeRequest
-	(*LeaveOfficeResponse)(nil),       // 55: atoll.v1.LeaveOfficeResponse
-	(*RenewCertificateRequest)(nil),   // 56: atoll.v1.RenewCertificateRequest
-	(*RenewCertificateResponse)(nil),  // 57: atoll.v1.RenewCertificateResponse
-	(*ListCertificatesRequest)(nil),   // 58: atoll.v1.ListCertificatesRequest
-	(*ListCertificatesResponse)(nil),  // 59: atoll.v1.ListCertificatesResponse
-	(*Authority)(nil),                 // 60: atoll.v1.Authority
-	(*ReplaceAuthorityRequest)(nil),   // 61: atoll.v1.ReplaceAuthorityRequest
-	(*ShareAuthorityRequest)(nil),     // 62: atoll.v1.ShareAuthorityRequest
-	(*ShareAuthorityResponse)(nil),    // 63: atoll.v1.ShareAuthorityResponse
-	(*Certificate)(nil),               // 64: atoll.v1.Certificate
-	(*RevokeCertificateRequest)(nil),  // 65: atoll.v1.RevokeCertificateRequest
-	(*ListTokensRequest)(nil),         // 66: atoll.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 67: atoll.v1.ListTokensResponse
-	(*Token)(nil),                     // 68: atoll.v1.Token
-	(*RevokeTokenRequest)(nil),        // 69: atoll.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 70: atoll.v1.RevokeTokenResponse
-	(*BackupClusterRequest)(nil),      // 71: atoll.v1.BackupClusterRequest
-	(*BackupClusterResponse)(nil),     // 72: atoll.v1.BackupClusterResponse
-	(*Event)(nil),                     // 73: atoll.v1.Event
-	(*ListEventsRequest)(nil),         // 74: atoll.v1.ListEventsRequest
-	(*GetLoadRequest)(nil),            // 75: atoll.v1.GetLoadRequest
-	(*GetLoadResponse)(nil),           // 76: atoll.v1.GetLoadResponse
-	(*MediumLoad)(nil),                // 77: atoll.v1.MediumLoad
-	(*OperationLoad)(nil),             // 78: atoll.v1.OperationLoad
-	(*NodeLoad)(nil),                  // 79: atoll.v1.NodeLoad
-	(*Volume)(nil),                    // 80: atoll.v1.Volume
-	(*Attachment)(nil),                // 81: atoll.v1.Attachment
-	(*AttachVolumeRequest)(nil),       // 82: atoll.v1.AttachVolumeRequest
-	(*AttachVolumeResponse)(nil),      // 83: atoll.v1.AttachVolumeResponse
-	(*FenceVolumeRequest)(nil),        // 84: atoll.v1.FenceVolumeRequest
-	(*FenceVolumeResponse)(nil),       // 85: atoll.v1.FenceVolumeResponse
-	(*FreezeVolumeRequest)(nil),       // 86: atoll.v1.FreezeVolumeRequest
-	(*FreezeVolumeResponse)(nil),      // 87: atoll.v1.FreezeVolumeResponse
-	(*ThawVolumeRequest)(nil),         // 88: atoll.v1.ThawVolumeRequest
-	(*ThawVolumeResponse)(nil),        // 89: atoll.v1.ThawVolumeResponse
-	(*WatchFreezeRequest)(nil),        // 90: atoll.v1.WatchFreezeRequest
-	(*WatchFreezeResponse)(nil),       // 91: atoll.v1.WatchFreezeResponse
-	(*CreateVolumeRequest)(nil),       // 92: atoll.v1.CreateVolumeRequest
-	(*SetRedundancyRequest)(nil),      // 93: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),      // 94: atoll.v1.RecoverVolumeRequest
-	(*MoveVolumeRequest)(nil),         // 95: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),        // 96: atoll.v1.ListVolumesRequest
-	(*CountMediaRequest)(nil),         // 97: atoll.v1.CountMediaRequest
-	(*CountMediaResponse)(nil),        // 98: atoll.v1.CountMediaResponse
-	(*ListVolumesResponse)(nil),       // 99: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),          // 100: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),       // 101: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),       // 102: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),      // 103: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),        // 104: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),       // 105: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                   // 106: atoll.v1.Version
-	(*CreateVersionRequest)(nil),      // 107: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),     // 108: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),          // 109: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),         // 110: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),        // 111: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),       // 112: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),      // 113: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),      // 114: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),      // 115: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),     // 116: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),     // 117: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),     // 118: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),    // 119: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),       // 120: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),            // 121: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),       // 122: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),      // 123: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                     // 124: atoll.v1.Child
-	(*DiffRequest)(nil),               // 125: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),              // 126: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                 // 127: atoll.v1.KeyChange
-	(*Extent)(nil),                    // 128: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),        // 129: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),       // 130: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),        // 131: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),       // 132: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),       // 133: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),        // 134: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),       // 135: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),         // 136: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),        // 137: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                     // 138: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),      // 139: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),    // 140: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),   // 141: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),      // 142: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),     // 143: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),           // 144: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),             // 145: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),        // 146: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),      // 147: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                    // 148: atoll.v1.Limits
-	(*Limit)(nil),                     // 149: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),           // 150: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                     // 151: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),          // 152: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                // 153: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),        // 154: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),          // 155: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),         // 156: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),       // 157: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),         // 158: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),        // 159: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                      // 160: atoll.v1.User
-	(*CreateUserRequest)(nil),         // 161: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),          // 162: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),         // 163: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),         // 164: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),       // 165: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),        // 166: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),       // 167: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),         // 168: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),        // 169: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                      // 170: atoll.v1.Task
-	(*ListTasksRequest)(nil),          // 171: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),         // 172: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),            // 173: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),         // 174: atoll.v1.CancelTaskRequest
-	(*Remote)(nil),                    // 175: atoll.v1.Remote
-	(*CopyState)(nil),                 // 176: atoll.v1.CopyState
-	(*RemoteSummary)(nil),             // 177: atoll.v1.RemoteSummary
-	(*Copy)(nil),                      // 178: atoll.v1.Copy
-	(*RemoteWork)(nil),                // 179: atoll.v1.RemoteWork
-	(*RemoteTasks)(nil),               // 180: atoll.v1.RemoteTasks
-	(*RestoredCluster)(nil),           // 181: atoll.v1.RestoredCluster
-	(*AddRemoteRequest)(nil),          // 182: atoll.v1.AddRemoteRequest
-	(*CheckRemoteRequest)(nil),        // 183: atoll.v1.CheckRemoteRequest
-	(*CheckRemoteResponse)(nil),       // 184: atoll.v1.CheckRemoteResponse
-	(*ListRemotesRequest)(nil),        // 185: atoll.v1.ListRemotesRequest
-	(*ListRemotesResponse)(nil),       // 186: atoll.v1.ListRemotesResponse
-	(*SetRemoteRateRequest)(nil),      // 187: atoll.v1.SetRemoteRateRequest
-	(*RemoveRemoteRequest)(nil),       // 188: atoll.v1.RemoveRemoteRequest
-	(*RemoveRemoteResponse)(nil),      // 189: atoll.v1.RemoveRemoteResponse
-	(*CopyToRemoteRequest)(nil),       // 190: atoll.v1.CopyToRemoteRequest
-	(*SetRemoteScheduleRequest)(nil),  // 191: atoll.v1.SetRemoteScheduleRequest
-	(*RemoteRule)(nil),                // 192: atoll.v1.RemoteRule
-	(*UnprotectedMedia)(nil),          // 193: atoll.v1.UnprotectedMedia
-	(*SetRemoteRuleRequest)(nil),      // 194: atoll.v1.SetRemoteRuleRequest
-	(*SetRemoteRuleResponse)(nil),     // 195: atoll.v1.SetRemoteRuleResponse
-	(*UpdateRemoteRuleRequest)(nil),   // 196: atoll.v1.UpdateRemoteRuleRequest
-	(*RemoveRemoteRuleRequest)(nil),   // 197: atoll.v1.RemoveRemoteRuleRequest
-	(*RemoveRemoteRuleResponse)(nil),  // 198: atoll.v1.RemoveRemoteRuleResponse
-	(*ListRemoteRulesRequest)(nil),    // 199: atoll.v1.ListRemoteRulesRequest
-	(*ListRemoteRulesResponse)(nil),   // 200: atoll.v1.ListRemoteRulesResponse
-	(*ListCopiesRequest)(nil),         // 201: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),        // 202: atoll.v1.ListCopiesResponse
-	(*RemoteScrub)(nil),               // 203: atoll.v1.RemoteScrub
-	(*SetRemoteScrubRequest)(nil),     // 204: atoll.v1.SetRemoteScrubRequest
-	(*RestoreLoss)(nil),               // 205: atoll.v1.RestoreLoss
-	(*LostRange)(nil),                 // 206: atoll.v1.LostRange
-	(*VerifyRemoteRequest)(nil),       // 207: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),  // 208: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),        // 209: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),              // 210: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 211: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 212: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 213: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 214: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 215: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 216: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 217: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 218: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 219: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 220: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 221: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 222: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 223: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 224: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 225: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 226: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 227: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 228: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 229: atoll.v1.Client
-	(*Mirror)(nil),                    // 230: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),       // 231: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),        // 232: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),       // 233: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),       // 234: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),         // 235: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),      // 236: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),       // 237: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),       // 238: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),      // 239: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),       // 240: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),      // 241: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),        // 242: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),       // 243: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),              // 244: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),              // 245: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),     // 246: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),    // 247: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),       // 248: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),      // 249: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 250: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 251: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 252: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 253: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 254: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 255: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 256: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 257: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 258: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 259: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 260: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 261: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 262: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 263: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 264: atoll.v1.AddNodeResponse
-	nil,                               // 265: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 266: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 267: atoll.v1.Version.PropertiesEntry
-	nil,                               // 268: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 269: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 270: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 271: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 272: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 273: atoll.v1.MirrorMedium.PropertiesEntry
-	(*durationpb.Duration)(nil),       // 274: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),     // 275: google.protobuf.Timestamp
+	(*ClassSpace)(nil),                // 26: atoll.v1.ClassSpace
+	(*Process)(nil),                   // 27: atoll.v1.Process
+	(*ListNodesRequest)(nil),          // 28: atoll.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),         // 29: atoll.v1.ListNodesResponse
+	(*Node)(nil),                      // 30: atoll.v1.Node
+	(*NodeMove)(nil),                  // 31: atoll.v1.NodeMove
+	(*SetNodeRequest)(nil),            // 32: atoll.v1.SetNodeRequest
+	(*AddDiskRequest)(nil),            // 33: atoll.v1.AddDiskRequest
+	(*GetConfigRequest)(nil),          // 34: atoll.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),         // 35: atoll.v1.GetConfigResponse
+	(*Setting)(nil),                   // 36: atoll.v1.Setting
+	(*SetConfigRequest)(nil),          // 37: atoll.v1.SetConfigRequest
+	(*SetConfigResponse)(nil),         // 38: atoll.v1.SetConfigResponse
+	(*ParseQuantityRequest)(nil),      // 39: atoll.v1.ParseQuantityRequest
+	(*ParseQuantityResponse)(nil),     // 40: atoll.v1.ParseQuantityResponse
+	(*DiagnoseRequest)(nil),           // 41: atoll.v1.DiagnoseRequest
+	(*DiagnoseResponse)(nil),          // 42: atoll.v1.DiagnoseResponse
+	(*Finding)(nil),                   // 43: atoll.v1.Finding
+	(*CreateTokenRequest)(nil),        // 44: atoll.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),       // 45: atoll.v1.CreateTokenResponse
+	(*JoinRequest)(nil),               // 46: atoll.v1.JoinRequest
+	(*JoinResponse)(nil),              // 47: atoll.v1.JoinResponse
+	(*ListControllersRequest)(nil),    // 48: atoll.v1.ListControllersRequest
+	(*ListControllersResponse)(nil),   // 49: atoll.v1.ListControllersResponse
+	(*Controller)(nil),                // 50: atoll.v1.Controller
+	(*AddControllerRequest)(nil),      // 51: atoll.v1.AddControllerRequest
+	(*RemoveControllerRequest)(nil),   // 52: atoll.v1.RemoveControllerRequest
+	(*TakeOfficeRequest)(nil),         // 53: atoll.v1.TakeOfficeRequest
+	(*TakeOfficeResponse)(nil),        // 54: atoll.v1.TakeOfficeResponse
+	(*LeaveOfficeRequest)(nil),        // 55: atoll.v1.LeaveOfficeRequest
+	(*LeaveOfficeResponse)(nil),       // 56: atoll.v1.LeaveOfficeResponse
+	(*RenewCertificateRequest)(nil),   // 57: atoll.v1.RenewCertificateRequest
+	(*RenewCertificateResponse)(nil),  // 58: atoll.v1.RenewCertificateResponse
+	(*ListCertificatesRequest)(nil),   // 59: atoll.v1.ListCertificatesRequest
+	(*ListCertificatesResponse)(nil),  // 60: atoll.v1.ListCertificatesResponse
+	(*Authority)(nil),                 // 61: atoll.v1.Authority
+	(*ReplaceAuthorityRequest)(nil),   // 62: atoll.v1.ReplaceAuthorityRequest
+	(*ShareAuthorityRequest)(nil),     // 63: atoll.v1.ShareAuthorityRequest
+	(*ShareAuthorityResponse)(nil),    // 64: atoll.v1.ShareAuthorityResponse
+	(*Certificate)(nil),               // 65: atoll.v1.Certificate
+	(*RevokeCertificateRequest)(nil),  // 66: atoll.v1.RevokeCertificateRequest
+	(*ListTokensRequest)(nil),         // 67: atoll.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 68: atoll.v1.ListTokensResponse
+	(*Token)(nil),                     // 69: atoll.v1.Token
+	(*RevokeTokenRequest)(nil),        // 70: atoll.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 71: atoll.v1.RevokeTokenResponse
+	(*BackupClusterRequest)(nil),      // 72: atoll.v1.BackupClusterRequest
+	(*BackupClusterResponse)(nil),     // 73: atoll.v1.BackupClusterResponse
+	(*Event)(nil),                     // 74: atoll.v1.Event
+	(*ListEventsRequest)(nil),         // 75: atoll.v1.ListEventsRequest
+	(*GetLoadRequest)(nil),            // 76: atoll.v1.GetLoadRequest
+	(*GetLoadResponse)(nil),           // 77: atoll.v1.GetLoadResponse
+	(*MediumLoad)(nil),                // 78: atoll.v1.MediumLoad
+	(*OperationLoad)(nil),             // 79: atoll.v1.OperationLoad
+	(*NodeLoad)(nil),                  // 80: atoll.v1.NodeLoad
+	(*Volume)(nil),                    // 81: atoll.v1.Volume
+	(*Attachment)(nil),                // 82: atoll.v1.Attachment
+	(*AttachVolumeRequest)(nil),       // 83: atoll.v1.AttachVolumeRequest
+	(*AttachVolumeResponse)(nil),      // 84: atoll.v1.AttachVolumeResponse
+	(*FenceVolumeRequest)(nil),        // 85: atoll.v1.FenceVolumeRequest
+	(*FenceVolumeResponse)(nil),       // 86: atoll.v1.FenceVolumeResponse
+	(*FreezeVolumeRequest)(nil),       // 87: atoll.v1.FreezeVolumeRequest
+	(*FreezeVolumeResponse)(nil),      // 88: atoll.v1.FreezeVolumeResponse
+	(*ThawVolumeRequest)(nil),         // 89: atoll.v1.ThawVolumeRequest
+	(*ThawVolumeResponse)(nil),        // 90: atoll.v1.ThawVolumeResponse
+	(*WatchFreezeRequest)(nil),        // 91: atoll.v1.WatchFreezeRequest
+	(*WatchFreezeResponse)(nil),       // 92: atoll.v1.WatchFreezeResponse
+	(*CreateVolumeRequest)(nil),       // 93: atoll.v1.CreateVolumeRequest
+	(*SetRedundancyRequest)(nil),      // 94: atoll.v1.SetRedundancyRequest
+	(*RecoverVolumeRequest)(nil),      // 95: atoll.v1.RecoverVolumeRequest
+	(*MoveVolumeRequest)(nil),         // 96: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),        // 97: atoll.v1.ListVolumesRequest
+	(*CountMediaRequest)(nil),         // 98: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),        // 99: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),       // 100: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),          // 101: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),       // 102: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),       // 103: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),      // 104: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),        // 105: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),       // 106: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                   // 107: atoll.v1.Version
+	(*CreateVersionRequest)(nil),      // 108: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),     // 109: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),          // 110: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),         // 111: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),        // 112: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),       // 113: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),      // 114: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),      // 115: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),      // 116: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),     // 117: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),     // 118: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),     // 119: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),    // 120: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),       // 121: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),            // 122: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),       // 123: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),      // 124: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                     // 125: atoll.v1.Child
+	(*DiffRequest)(nil),               // 126: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),              // 127: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                 // 128: atoll.v1.KeyChange
+	(*Extent)(nil),                    // 129: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),        // 130: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),       // 131: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),        // 132: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),       // 133: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),       // 134: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),        // 135: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),       // 136: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),         // 137: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),        // 138: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                     // 139: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),      // 140: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),    // 141: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),   // 142: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),      // 143: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),     // 144: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),           // 145: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),             // 146: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),        // 147: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),      // 148: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                    // 149: atoll.v1.Limits
+	(*Limit)(nil),                     // 150: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),           // 151: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                     // 152: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),          // 153: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                // 154: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),        // 155: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),          // 156: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),         // 157: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),       // 158: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),         // 159: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),        // 160: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                      // 161: atoll.v1.User
+	(*CreateUserRequest)(nil),         // 162: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),          // 163: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),         // 164: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),         // 165: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),       // 166: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),        // 167: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),       // 168: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),         // 169: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),        // 170: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                      // 171: atoll.v1.Task
+	(*ListTasksRequest)(nil),          // 172: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),         // 173: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),            // 174: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),         // 175: atoll.v1.CancelTaskRequest
+	(*Remote)(nil),                    // 176: atoll.v1.Remote
+	(*CopyState)(nil),                 // 177: atoll.v1.CopyState
+	(*RemoteSummary)(nil),             // 178: atoll.v1.RemoteSummary
+	(*Copy)(nil),                      // 179: atoll.v1.Copy
+	(*RemoteWork)(nil),                // 180: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),               // 181: atoll.v1.RemoteTasks
+	(*RestoredCluster)(nil),           // 182: atoll.v1.RestoredCluster
+	(*AddRemoteRequest)(nil),          // 183: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),        // 184: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),       // 185: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),        // 186: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),       // 187: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),      // 188: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),       // 189: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),      // 190: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),       // 191: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),  // 192: atoll.v1.SetRemoteScheduleRequest
+	(*RemoteRule)(nil),                // 193: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),          // 194: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),      // 195: atoll.v1.SetRemoteRuleRequest
+	(*SetRemoteRuleResponse)(nil),     // 196: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),   // 197: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),   // 198: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),  // 199: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),    // 200: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),   // 201: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),         // 202: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),        // 203: atoll.v1.ListCopiesResponse
+	(*RemoteScrub)(nil),               // 204: atoll.v1.RemoteScrub
+	(*SetRemoteScrubRequest)(nil),     // 205: atoll.v1.SetRemoteScrubRequest
+	(*RestoreLoss)(nil),               // 206: atoll.v1.RestoreLoss
+	(*LostRange)(nil),                 // 207: atoll.v1.LostRange
+	(*VerifyRemoteRequest)(nil),       // 208: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 209: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 210: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 211: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 212: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 213: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 214: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 215: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 216: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 217: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 218: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 219: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 220: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 221: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 222: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 223: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 224: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 225: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 226: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 227: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 228: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 229: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 230: atoll.v1.Client
+	(*Mirror)(nil),                    // 231: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 232: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 233: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 234: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 235: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 236: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 237: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 238: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 239: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 240: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 241: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 242: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 243: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 244: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 245: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 246: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 247: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 248: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),       // 249: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),      // 250: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 251: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 252: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 253: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 254: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 255: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 256: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 257: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 258: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 259: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 260: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 261: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 262: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 263: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 264: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 265: atoll.v1.AddNodeResponse
+	nil,                               // 266: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 267: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 268: atoll.v1.Version.PropertiesEntry
+	nil,                               // 269: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 270: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 271: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 272: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 273: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 274: atoll.v1.MirrorMedium.PropertiesEntry
+	(*durationpb.Duration)(nil),       // 275: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),     // 276: google.protobuf.Timestamp
 }
 var file_atoll_proto_depIdxs = []int32{
-	274, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
-	275, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
+	275, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
+	276, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
 	8,   // 2: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	11,  // 3: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
-	26,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	275, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	27,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
+	276, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	23,  // 6: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	24,  // 7: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	25,  // 8: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	22,  // 9: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	8,   // 10: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
-	177, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	193, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	274, // 13: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	275, // 14: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	275, // 15: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
-	29,  // 16: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	274, // 17: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	275, // 18: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
-	30,  // 19: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
-	35,  // 20: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	274, // 21: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
-	42,  // 22: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	274, // 23: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	275, // 24: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	49,  // 25: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	64,  // 26: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	60,  // 27: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	275, // 28: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	275, // 29: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	274, // 30: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	275, // 31: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	275, // 32: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	68,  // 33: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	275, // 34: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	275, // 35: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	275, // 36: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	275, // 37: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	275, // 38: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	77,  // 39: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	79,  // 40: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	78,  // 41: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	274, // 42: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	274, // 43: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	275, // 44: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	265, // 45: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	148, // 46: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	275, // 47: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	81,  // 48: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	176, // 49: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	275, // 50: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	81,  // 51: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	81,  // 52: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	266, // 53: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	148, // 54: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	80,  // 55: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	80,  // 56: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	275, // 57: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	275, // 58: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	267, // 59: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	268, // 60: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	106, // 61: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	107, // 62: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	106, // 63: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	106, // 64: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	106, // 65: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	106, // 66: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	269, // 67: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	124, // 68: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	128, // 69: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	127, // 70: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	270, // 71: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	275, // 72: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	271, // 73: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	138, // 74: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	272, // 75: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	149, // 76: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	149, // 77: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	149, // 78: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	149, // 79: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	149, // 80: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	149, // 81: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	148, // 82: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	275, // 83: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	275, // 84: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	275, // 85: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	275, // 86: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	153, // 87: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	275, // 88: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	275, // 89: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	160, // 90: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	274, // 91: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	275, // 92: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	275, // 93: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	275, // 94: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	179, // 95: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	170, // 96: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	203, // 97: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	275, // 98: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	275, // 99: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	275, // 100: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	274, // 101: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	176, // 102: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	275, // 103: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	275, // 104: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	205, // 105: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
-	17,  // 106: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	170, // 107: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	181, // 108: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	275, // 109: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	175, // 110: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	175, // 111: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	175, // 112: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	177, // 113: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	176, // 114: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	274, // 115: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	275, // 116: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	192, // 117: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	192, // 118: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	193, // 119: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	178, // 120: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	178, // 121: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	274, // 122: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	275, // 123: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	274, // 124: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	206, // 125: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	275, // 126: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	274, // 127: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	211, // 128: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	274, // 129: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	275, // 130: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	275, // 131: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	274, // 132: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	218, // 133: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	275, // 134: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	219, // 135: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	219, // 136: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	219, // 137: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	219, // 138: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	219, // 139: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	275, // 140: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	22,  // 141: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	226, // 142: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	229, // 143: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	275, // 144: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	274, // 145: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	275, // 146: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	22,  // 147: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	274, // 148: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	230, // 149: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	274, // 150: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	230, // 151: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	274, // 152: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	244, // 153: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	245, // 154: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	273, // 155: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	274, // 156: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	275, // 157: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	245, // 158: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	128, // 159: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	254, // 160: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	275, // 161: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	257, // 162: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	275, // 163: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	257, // 164: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	260, // 165: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	275, // 166: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	260, // 167: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	274, // 168: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	18,  // 169: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	27,  // 170: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	31,  // 171: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	32,  // 172: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	33,  // 173: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	36,  // 174: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
-	40,  // 175: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	43,  // 176: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	45,  // 177: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	38,  // 178: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	20,  // 179: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	0,   // 180: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	2,   // 181: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
-	4,   // 182: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
-	6,   // 183: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
-	47,  // 184: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	50,  // 185: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	51,  // 186: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	52,  // 187: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	54,  // 188: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	56,  // 189: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	58,  // 190: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	65,  // 191: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	61,  // 192: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	62,  // 193: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	66,  // 194: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	69,  // 195: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	71,  // 196: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	74,  // 197: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	75,  // 198: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	92,  // 199: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	96,  // 200: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	100, // 201: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	97,  // 202: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	101, // 203: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	102, // 204: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	104, // 205: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	93,  // 206: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	94,  // 207: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	95,  // 208: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	82,  // 209: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	84,  // 210: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	86,  // 211: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	88,  // 212: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	90,  // 213: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	107, // 214: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	109, // 215: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	111, // 216: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	112, // 217: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	114, // 218: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	115, // 219: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	117, // 220: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	118, // 221: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	120, // 222: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	121, // 223: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	122, // 224: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	125, // 225: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	129, // 226: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	131, // 227: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	133, // 228: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	134, // 229: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	136, // 230: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	139, // 231: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	140, // 232: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	142, // 233: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	144, // 234: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	145, // 235: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	146, // 236: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	147, // 237: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	152, // 238: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	150, // 239: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	154, // 240: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	155, // 241: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	157, // 242: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	158, // 243: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	161, // 244: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	162, // 245: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	164, // 246: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	168, // 247: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	165, // 248: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	166, // 249: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	171, // 250: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	173, // 251: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	174, // 252: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	182, // 253: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	183, // 254: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	185, // 255: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	187, // 256: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	188, // 257: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	190, // 258: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	191, // 259: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	194, // 260: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	196, // 261: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	197, // 262: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	199, // 263: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	201, // 264: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	207, // 265: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	204, // 266: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	208, // 267: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	209, // 268: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	210, // 269: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	212, // 270: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	214, // 271: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	231, // 272: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	232, // 273: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	234, // 274: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	235, // 275: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	236, // 276: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	237, // 277: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	238, // 278: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	240, // 279: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	242, // 280: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	246, // 281: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	248, // 282: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	250, // 283: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	252, // 284: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	216, // 285: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	220, // 286: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	222, // 287: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	224, // 288: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	227, // 289: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	255, // 290: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	258, // 291: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	9,   // 292: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 293: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 294: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 295: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	261, // 296: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	263, // 297: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	19,  // 298: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	28,  // 299: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	29,  // 300: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	29,  // 301: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	34,  // 302: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	37,  // 303: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
-	41,  // 304: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	44,  // 305: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	46,  // 306: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	39,  // 307: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 308: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	1,   // 309: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 310: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 311: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 312: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	48,  // 313: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	48,  // 314: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	48,  // 315: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	53,  // 316: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	55,  // 317: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	57,  // 318: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	59,  // 319: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	64,  // 320: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	59,  // 321: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	63,  // 322: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	67,  // 323: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	70,  // 324: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	72,  // 325: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	73,  // 326: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	76,  // 327: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	80,  // 328: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	99,  // 329: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	80,  // 330: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	98,  // 331: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	80,  // 332: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	103, // 333: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	105, // 334: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	80,  // 335: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	80,  // 336: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	80,  // 337: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	83,  // 338: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	85,  // 339: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	87,  // 340: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	89,  // 341: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	91,  // 342: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	108, // 343: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	110, // 344: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	108, // 345: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	113, // 346: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	106, // 347: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	116, // 348: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	106, // 349: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	119, // 350: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	80,  // 351: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	170, // 352: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	123, // 353: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	126, // 354: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	130, // 355: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	132, // 356: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	106, // 357: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	135, // 358: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	137, // 359: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	138, // 360: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	141, // 361: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	143, // 362: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	138, // 363: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	138, // 364: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	138, // 365: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	138, // 366: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	148, // 367: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	151, // 368: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	153, // 369: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	156, // 370: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	138, // 371: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	159, // 372: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	160, // 373: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	163, // 374: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	160, // 375: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	169, // 376: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	160, // 377: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	167, // 378: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	172, // 379: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	170, // 380: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	170, // 381: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	175, // 382: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	184, // 383: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	186, // 384: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	175, // 385: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	189, // 386: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	180, // 387: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	176, // 388: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	195, // 389: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	192, // 390: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	198, // 391: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	200, // 392: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	202, // 393: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	180, // 394: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	203, // 395: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	180, // 396: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	180, // 397: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	211, // 398: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	213, // 399: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	215, // 400: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	230, // 401: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	233, // 402: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	230, // 403: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	230, // 404: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	230, // 405: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	230, // 406: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	239, // 407: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	241, // 408: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	243, // 409: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	247, // 410: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	249, // 411: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	251, // 412: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	253, // 413: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	217, // 414: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	221, // 415: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	223, // 416: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	225, // 417: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	228, // 418: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	256, // 419: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	259, // 420: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	10,  // 421: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 422: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 423: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	170, // 424: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	262, // 425: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	264, // 426: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	298, // [298:427] is the sub-list for method output_type
-	169, // [169:298] is the sub-list for method input_type
-	169, // [169:169] is the sub-list for extension type_name
-	169, // [169:169] is the sub-list for extension extendee
-	0,   // [0:169] is the sub-list for field type_name
+	178, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	194, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	22,  // 13: atoll.v1.GetStatusResponse.causes:type_name -> atoll.v1.Problem
+	26,  // 14: atoll.v1.GetStatusResponse.classes:type_name -> atoll.v1.ClassSpace
+	22,  // 15: atoll.v1.Problem.consequences:type_name -> atoll.v1.Problem
+	275, // 16: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	276, // 17: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	276, // 18: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	30,  // 19: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
+	275, // 20: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	276, // 21: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	31,  // 22: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
+	36,  // 23: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	275, // 24: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	43,  // 25: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	275, // 26: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	276, // 27: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	50,  // 28: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	65,  // 29: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	61,  // 30: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	276, // 31: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	276, // 32: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	275, // 33: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	276, // 34: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	276, // 35: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	69,  // 36: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	276, // 37: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	276, // 38: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	276, // 39: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	276, // 40: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	276, // 41: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	78,  // 42: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	80,  // 43: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	79,  // 44: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	275, // 45: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	275, // 46: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	276, // 47: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	266, // 48: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	149, // 49: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	276, // 50: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	82,  // 51: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	177, // 52: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	275, // 53: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
+	276, // 54: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	82,  // 55: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	82,  // 56: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	267, // 57: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	149, // 58: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	275, // 59: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
+	275, // 60: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
+	81,  // 61: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	81,  // 62: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	276, // 63: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	276, // 64: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	268, // 65: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	269, // 66: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	107, // 67: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	108, // 68: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	107, // 69: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	107, // 70: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	107, // 71: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	107, // 72: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	270, // 73: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	125, // 74: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	129, // 75: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	128, // 76: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	271, // 77: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	276, // 78: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	272, // 79: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	139, // 80: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	273, // 81: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	150, // 82: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	150, // 83: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	150, // 84: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	150, // 85: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	150, // 86: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	150, // 87: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	149, // 88: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	276, // 89: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	276, // 90: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	276, // 91: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	276, // 92: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	154, // 93: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	276, // 94: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	276, // 95: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	161, // 96: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	275, // 97: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	276, // 98: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	276, // 99: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	276, // 100: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	180, // 101: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	171, // 102: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	204, // 103: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	276, // 104: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	276, // 105: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	276, // 106: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	275, // 107: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	177, // 108: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	276, // 109: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	276, // 110: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	206, // 111: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	17,  // 112: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	171, // 113: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	182, // 114: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	276, // 115: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	176, // 116: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	176, // 117: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	176, // 118: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	178, // 119: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	177, // 120: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	275, // 121: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	276, // 122: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	193, // 123: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	193, // 124: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	194, // 125: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	179, // 126: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	179, // 127: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	275, // 128: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	276, // 129: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	275, // 130: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	207, // 131: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	276, // 132: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	275, // 133: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	212, // 134: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	275, // 135: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	276, // 136: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	276, // 137: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	275, // 138: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	219, // 139: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	276, // 140: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	220, // 141: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	220, // 142: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	220, // 143: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	220, // 144: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	220, // 145: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	276, // 146: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	26,  // 147: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
+	22,  // 148: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	227, // 149: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	230, // 150: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	276, // 151: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	275, // 152: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	276, // 153: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	22,  // 154: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	275, // 155: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	231, // 156: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	275, // 157: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	231, // 158: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	275, // 159: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	245, // 160: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	246, // 161: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	274, // 162: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	275, // 163: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	276, // 164: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	246, // 165: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	129, // 166: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	255, // 167: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	276, // 168: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	258, // 169: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	276, // 170: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	258, // 171: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	261, // 172: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	276, // 173: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	261, // 174: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	275, // 175: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	18,  // 176: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	28,  // 177: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	32,  // 178: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	33,  // 179: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	34,  // 180: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	37,  // 181: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
+	41,  // 182: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	44,  // 183: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	46,  // 184: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	39,  // 185: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 186: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	0,   // 187: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 188: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 189: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 190: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	48,  // 191: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	51,  // 192: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	52,  // 193: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	53,  // 194: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	55,  // 195: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	57,  // 196: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	59,  // 197: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	66,  // 198: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	62,  // 199: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	63,  // 200: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	67,  // 201: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	70,  // 202: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	72,  // 203: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	75,  // 204: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	76,  // 205: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	93,  // 206: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	97,  // 207: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	101, // 208: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	98,  // 209: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	102, // 210: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	103, // 211: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	105, // 212: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	94,  // 213: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	95,  // 214: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	96,  // 215: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	83,  // 216: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	85,  // 217: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	87,  // 218: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	89,  // 219: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	91,  // 220: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	108, // 221: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	110, // 222: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	112, // 223: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	113, // 224: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	115, // 225: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	116, // 226: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	118, // 227: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	119, // 228: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	121, // 229: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	122, // 230: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	123, // 231: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	126, // 232: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	130, // 233: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	132, // 234: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	134, // 235: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	135, // 236: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	137, // 237: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	140, // 238: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	141, // 239: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	143, // 240: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	145, // 241: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	146, // 242: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	147, // 243: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	148, // 244: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	153, // 245: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	151, // 246: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	155, // 247: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	156, // 248: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	158, // 249: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	159, // 250: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	162, // 251: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	163, // 252: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	165, // 253: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	169, // 254: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	166, // 255: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	167, // 256: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	172, // 257: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	174, // 258: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	175, // 259: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	183, // 260: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	184, // 261: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	186, // 262: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	188, // 263: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	189, // 264: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	191, // 265: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	192, // 266: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	195, // 267: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	197, // 268: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	198, // 269: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	200, // 270: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	202, // 271: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	208, // 272: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	205, // 273: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	209, // 274: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	210, // 275: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	211, // 276: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	213, // 277: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	215, // 278: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	232, // 279: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	233, // 280: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	235, // 281: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	236, // 282: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	237, // 283: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	238, // 284: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	239, // 285: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	241, // 286: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	243, // 287: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	247, // 288: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	249, // 289: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	251, // 290: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	253, // 291: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	217, // 292: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	221, // 293: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	223, // 294: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	225, // 295: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	228, // 296: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	256, // 297: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	259, // 298: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	9,   // 299: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 300: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 301: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 302: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	262, // 303: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	264, // 304: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	19,  // 305: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	29,  // 306: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	30,  // 307: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	30,  // 308: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	35,  // 309: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	38,  // 310: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	42,  // 311: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	45,  // 312: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	47,  // 313: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	40,  // 314: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 315: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	1,   // 316: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 317: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 318: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 319: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	49,  // 320: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	49,  // 321: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	49,  // 322: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	54,  // 323: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	56,  // 324: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	58,  // 325: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	60,  // 326: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	65,  // 327: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	60,  // 328: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	64,  // 329: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	68,  // 330: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	71,  // 331: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	73,  // 332: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	74,  // 333: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	77,  // 334: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	81,  // 335: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	100, // 336: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	81,  // 337: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	99,  // 338: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	81,  // 339: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	104, // 340: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	106, // 341: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	81,  // 342: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	81,  // 343: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	81,  // 344: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	84,  // 345: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	86,  // 346: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	88,  // 347: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	90,  // 348: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	92,  // 349: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	109, // 350: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	111, // 351: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	109, // 352: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	114, // 353: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	107, // 354: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	117, // 355: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	107, // 356: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	120, // 357: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	81,  // 358: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	171, // 359: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	124, // 360: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	127, // 361: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	131, // 362: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	133, // 363: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	107, // 364: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	136, // 365: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	138, // 366: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	139, // 367: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	142, // 368: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	144, // 369: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	139, // 370: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	139, // 371: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	139, // 372: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	139, // 373: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	149, // 374: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	152, // 375: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	154, // 376: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	157, // 377: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	139, // 378: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	160, // 379: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	161, // 380: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	164, // 381: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	161, // 382: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	170, // 383: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	161, // 384: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	168, // 385: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	173, // 386: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	171, // 387: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	171, // 388: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	176, // 389: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	185, // 390: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	187, // 391: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	176, // 392: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	190, // 393: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	181, // 394: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	177, // 395: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	196, // 396: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	193, // 397: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	199, // 398: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	201, // 399: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	203, // 400: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	181, // 401: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	204, // 402: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	181, // 403: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	181, // 404: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	212, // 405: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	214, // 406: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	216, // 407: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	231, // 408: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	234, // 409: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	231, // 410: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	231, // 411: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	231, // 412: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	231, // 413: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	240, // 414: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	242, // 415: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	244, // 416: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	248, // 417: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	250, // 418: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	252, // 419: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	254, // 420: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	218, // 421: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	222, // 422: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	224, // 423: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	226, // 424: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	229, // 425: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	257, // 426: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	260, // 427: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	10,  // 428: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 429: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 430: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	171, // 431: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	263, // 432: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	265, // 433: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	305, // [305:434] is the sub-list for method output_type
+	176, // [176:305] is the sub-list for method input_type
+	176, // [176:176] is the sub-list for extension type_name
+	176, // [176:176] is the sub-list for extension extendee
+	0,   // [0:176] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -19600,21 +19948,23 @@ func file_atoll_proto_init() {
 	if File_atoll_proto != nil {
 		return
 	}
-	file_atoll_proto_msgTypes[38].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[80].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[114].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[138].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[164].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[196].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[204].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[225].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[32].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[39].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[81].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[94].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[115].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[139].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[165].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[197].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[205].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[226].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   274,
+			NumMessages:   275,
 			NumExtensions: 0,
 			NumServices:   15,
 		},
