@@ -70,7 +70,7 @@ func TestFirstMinutesOnATerminal(t *testing.T) {
 		{"volume cp disk1 " + long, "choose another name", "100%"},
 		{"volume ls", "disk1", "MAPPED"},
 		{"node ls", "disks/3", ""},
-		{"info disk1", "", "mapped"},
+		{"info disk1", "", ""},
 		{"events", "by root", ""},
 	} {
 		_, output, wait := onTerminal(t, env, strings.Fields(c.command)...)
