@@ -462,7 +462,7 @@ func (m *Medium) uncoded() (u uncoded) {
 const uncodedShare = 64
 
 // Miscoded returns segments that are coded although the policy has no code, or
-// another one, and narrow ones (Shortfall) while there are nodes for all replicas, the
+// another one, and narrow and refused ones (Shortfall) while there are nodes for all replicas, the
 // oldest first: they are to be moved.
 func (m *Medium) Miscoded(most int) (list []Victim) {
 	policy, narrow := m.Info().Policy, m.narrowTest()
@@ -471,7 +471,7 @@ func (m *Medium) Miscoded(most int) (list []Victim) {
 	defer m.mu.Unlock()
 	total, usual := m.table.spread(), m.usual()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
-		if code := s.code(); (code.Data == 0 || code == policy.Code()) && !(whole && narrow(s)) {
+		if code := s.code(); (code.Data == 0 || code == policy.Code()) && !(whole && (narrow(s) || m.refused(o))) {
 			return
 		}
 		if v, ok := m.judge(o, s, usual, total); ok && len(list) < most {

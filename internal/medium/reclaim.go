@@ -265,6 +265,7 @@ func (m *Medium) completeCopies(ctx context.Context) {
 		still, err := m.complete(ctx, s)
 		if slices.Equal(still, s.Unverified) {
 			m.log.Debug("copies not completed", "medium", m.id, "seg", s.Seg, "err", err)
+			m.noteRefusal(s.Seg, err)
 			continue
 		}
 		err = m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headVerified(h, s.Seg, still), nil })
@@ -312,7 +313,7 @@ func (m *Medium) setUnverified(o atoll.Ordinal, still []atoll.NodeID) {
 	if c == nil || r == nil {
 		return
 	}
-	r.unverified, c.dirty = still, true
+	r.unverified, r.refused, c.dirty = still, false, true
 	if r.plain() {
 		delete(m.table.rare, o)
 	}

@@ -1,6 +1,8 @@
 package medium
 
 import (
+	"errors"
+
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 )
@@ -8,8 +10,8 @@ import (
 // Shortfall counts the segments of a medium that have less redundancy than its policy wants.
 type Shortfall struct {
 	Unverified int // These segments have a replica or shard that is not known to be whole.
-	Narrow     int // These are on a copyset that is too small and will not grow; Miscoded lists them.
-	Recent     int // These narrow segments were sealed after the mark, and need a checkpoint first.
+	Narrow     int // These are refused, or on a copyset that is too small and will not grow; Miscoded lists them.
+	Recent     int // These narrow segments need a checkpoint first.
 }
 
 // Any reports whether any segment lacks redundancy.
@@ -28,7 +30,7 @@ func (m *Medium) Shortfall() (out Shortfall) {
 		if r := m.table.rare[o]; r != nil && len(r.unverified) > 0 {
 			out.Unverified++
 		}
-		if !narrow(s) {
+		if !narrow(s) && !m.refused(o) {
 			return
 		}
 		switch {
@@ -39,9 +41,37 @@ func (m *Medium) Shortfall() (out Shortfall) {
 			out.Recent++
 		case s.live.Load() > 0 || s.own > 0 || len(m.table.moved[o]) > 0:
 			out.Narrow++
+		case m.refused(o): // The next manifest drops it.
+			out.Narrow++
+			out.Recent++
 		}
 	})
 	return out
+}
+
+// noteRefusal marks a segment as refused if err says that retries cannot complete one of its replicas.
+// A node refuses a replica that was deleted under the current epoch, as one is after an interrupted recovery
+// has sealed it at another length. The data of such a segment is moved to a new one.
+func (m *Medium) noteRefusal(seg atoll.SegmentID, err error) {
+	if !errors.Is(err, atoll.ErrFenced) && !errors.Is(err, atoll.ErrCorrupt) {
+		return
+	}
+	m.mu.Lock()
+	r := m.table.rare[seg.Ordinal]
+	first := r != nil && !r.refused
+	if first {
+		r.refused = true
+	}
+	m.mu.Unlock()
+	if first {
+		m.log.Info("replica cannot be completed; moving the segment's data", "medium", m.id, "seg", seg, "err", err)
+	}
+}
+
+// refused reports whether noteRefusal has marked a segment. The caller holds m.mu.
+func (m *Medium) refused(o atoll.Ordinal) bool {
+	r := m.table.rare[o]
+	return r != nil && r.refused
 }
 
 // narrowTest returns a function that reports whether a segment has fewer replicas than the

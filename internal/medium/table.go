@@ -48,6 +48,7 @@ type rare struct {
 	remap      Ref
 	unverified []atoll.NodeID
 	removed    bool // compacted, and no node holds it any more
+	refused    bool // An unverified replica cannot be completed under this epoch. This is not stored.
 }
 
 // plain reports whether nothing rare is known.
@@ -156,7 +157,7 @@ func (t *table) set(o atoll.Ordinal, e entry) {
 	if e.Salt != 0 {
 		s.salt.Store(uint64(e.Salt))
 	}
-	r := &rare{e.Remap, slices.Clone(e.Unverified), e.Removed}
+	r := &rare{remap: e.Remap, unverified: slices.Clone(e.Unverified), removed: e.Removed}
 	if r.plain() {
 		delete(t.rare, o)
 	} else {
