@@ -446,11 +446,15 @@ func (c *conn) clientList(a [][]byte) {
 	}
 	var b strings.Builder
 	for _, o := range c.clients() {
-		if len(a) == 0 || ids[o.id] || len(ids) == 0 && o.hasType(a[1]) {
+		if (len(a) == 0 || ids[o.id] || len(ids) == 0 && o.hasType(a[1])) && !(c.relayed && o.relayed) {
 			b.WriteString(o.describeClient() + "\n")
 		}
 	}
-	c.text(b.String())
+	if len(ids) > 0 {
+		c.text(b.String())
+		return
+	}
+	c.listAllServers(b.String(), a)
 }
 
 func (c *conn) clientUnblock(a [][]byte) {

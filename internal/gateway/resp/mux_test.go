@@ -79,7 +79,10 @@ func TestOnlyAnUnusedLinkIsClosed(t *testing.T) {
 	x.runAll("MULTI\nINCR n")
 	x.want("[:1]", "EXEC")
 	x.Close()
-	awaitCondition(t, "the session's end", func() bool { return strings.Count(local.do("CLIENT", "LIST"), "\n") == 1 })
+	awaitCondition(t, "the session's end", func() bool {
+		local.runAll("MULTI\nCLIENT LIST") // A transaction connects to no other server for the list.
+		return strings.Count(local.do("EXEC"), "id=") == 1
+	})
 	c.servers[1].Idle()
 	c.dial(1, "alice").want(":2", "INCR", "n")
 	if n := c.connections(); n != 2 {
