@@ -757,6 +757,11 @@ class _Conf(object):
         if _ssl is None:
             raise _Failure(CURVE_ERROR_FAILED, "this Python has no ssl module")
         context = _ssl.create_default_context(cafile=self.ca_file or None)
+        issuers = [dict(part[0] for part in ca["subject"]) for ca in context.get_ca_certs()] if self.ca_file else []
+        if issuers and all(i.get("commonName", "").startswith("Atoll cluster ") for i in issuers):
+            # A server with a public certificate shows the cluster's to clients that offer only TLS 1.3.
+            if getattr(_ssl, "HAS_TLSv1_3", False) and hasattr(_ssl, "TLSVersion"):
+                context.minimum_version = _ssl.TLSVersion.TLSv1_3
         if cert_file:
             context.load_cert_chain(cert_file, self.key_file or None)
         numeric = not _PY3 and not host.strip("0123456789.")

@@ -27,7 +27,7 @@ func certificate(t *testing.T, dir string) (cert, key string) {
 		t.Fatal(err)
 	}
 	x := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign}
+		DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign}
 	der, err := x509.CreateCertificate(rand.Reader, x, x, &k.PublicKey, k)
 	if err != nil {
 		t.Fatal(err)
@@ -74,6 +74,24 @@ func TestTLS(t *testing.T) {
 		if out := run(t, py, dir, "tls.py", conf, "nbds", "SSLSocket"); out != "GOOD" {
 			t.Errorf("%s: %s", py, out)
 		}
+	}
+}
+
+// A client that trusts only the cluster's CA gets the cluster's certificate, also under a name of tls-cert.
+func TestClusterCABesideSuppliedCertificate(t *testing.T) {
+	cert, key := certificate(t, t.TempDir())
+	s := real(t, "--advertise", "localhost", "--tls-cert", cert, "--tls-key", key)
+	_, port, _ := net.SplitHostPort(s.APIAddr())
+	dir, conf := module(t, "localhost:"+port)
+	text, err := os.ReadFile(conf)
+	if err == nil {
+		err = os.WriteFile(conf, append(text, "atoll.caFile="+filepath.Join(filepath.Dir(s.Socket()), "keys", "ca.crt")+"\n"...), 0o644)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if out := run(t, "python3", dir, "create.py", conf); out != "GOOD" {
+		t.Error(out)
 	}
 }
 
