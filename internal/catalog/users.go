@@ -87,8 +87,8 @@ func (u *User) Verify(password string) error {
 
 // CheckUserName refuses what cannot be a user's name.
 func CheckUserName(name string) error {
-	if err := ValidateName(name); err != nil || strings.Contains(name, "/") {
-		return fmt.Errorf("user name %q: want 1 to %d characters without \"/\", \"@\" and control characters: %w", name, maxElement, atoll.ErrInvalid)
+	if err := ValidateName(HomeOf(name)); err != nil || strings.Contains(name, "/") || strings.Contains(name, "@") && !IsEmailName(name) {
+		return fmt.Errorf("user name %q: want 1 to %d characters without \"/\" and control characters, and \"@\" only as in an e-mail address: %w", name, maxElement, atoll.ErrInvalid)
 	}
 	return nil
 }

@@ -25,12 +25,30 @@ func TestOrdinaryInput(t *testing.T) {
 	succeeds(t)(root.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs", Owner: "alice"}))
 
 	t.Run("user names", func(t *testing.T) {
-		for name, instead := range map[string]string{"a:b": `"a.b"`, "default": `"app"`, "eve@example.com": `"eve.example.com"`, "eve ": `"eve"`} {
+		for name, instead := range map[string]string{"a:b": `"a.b"`, "default": `"app"`, "eve ": `"eve"`} {
 			if _, err := root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: name}); !errors.Is(err, atoll.ErrInvalid) || !strings.Contains(api.Hint(err), instead) {
 				t.Errorf("%q: %v; %s", name, err, api.Hint(err))
 			}
 		}
-		succeeds(t)(root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "eve.example.com"}))
+	})
+	t.Run("an e-mail address as a user's name", func(t *testing.T) {
+		const eve = "eve@example.com"
+		succeeds(t)(root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: eve, Password: "e"}))
+		for _, name := range []string{"eve_at_example.com", "@eve", "eve@", "a@@b", "a@b@c", "a_at_b@c"} {
+			if _, err := root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: name}); !errors.Is(err, atoll.ErrInvalid) {
+				t.Errorf("%q: %v", name, err)
+			}
+		}
+		_, err := loginAt(t, s, "bob", "b").Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "eve_at_example.com/db0", Kind: "db"})
+		clienttest.WantError(t, err, atoll.ErrDenied)
+		redis := clienttest.DialRedis(t, s)
+		redis.Want("+OK", "AUTH "+eve+" e")
+		redis.Want("+OK", "SET a 1")
+		v, err := loginAt(t, s, eve, "e").Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "eve_at_example.com/db0"})
+		if err != nil || v.Owner != eve {
+			t.Errorf("her database: %v, %v", v, err)
+		}
+		succeeds(t)(root.Users.CertifyUser(ctx, &atollv1.CertifyUserRequest{Name: eve}))
 	})
 	t.Run("a refusal names the kind", func(t *testing.T) {
 		_, err := loginAt(t, s, "bob", "b").Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "photos"})

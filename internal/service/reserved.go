@@ -30,7 +30,7 @@ func (b *Backend) CheckReserved(ctx context.Context, path, owner string) error {
 	if err != nil || holder == "" || holder == owner {
 		return err
 	}
-	if second, _, _ := strings.Cut(below, "/"); !atoll.IsNumberedDatabase(second) || owner == top {
+	if second, _, _ := strings.Cut(below, "/"); !atoll.IsNumberedDatabase(second) || catalog.HomeOf(owner) == top {
 		if e, err := b.cat.Entry(ctx, top); e.Dir != nil || unlessMissing(err) != nil {
 			return err
 		}
@@ -46,7 +46,15 @@ func (b *Backend) holderOf(ctx context.Context, top string) (string, error) {
 	if inMiMeiDir(top) { // Earlier releases accepted a user of this name.
 		return "", nil
 	}
-	u, err := b.cat.User(ctx, top)
+	return b.userWithHome(ctx, top)
+}
+
+// userWithHome returns the user whose catalog.HomeOf is home, or "".
+func (b *Backend) userWithHome(ctx context.Context, home string) (string, error) {
+	u, err := b.cat.User(ctx, home)
+	if address := catalog.EmailNameOf(home); address != home && errors.Is(err, atoll.ErrNotExist) {
+		u, err = b.cat.User(ctx, address)
+	}
 	return u.Name, unlessMissing(err)
 }
 
@@ -109,9 +117,20 @@ func (b *Backend) checkNewUser(ctx context.Context, name string) error {
 	if inMiMeiDir(name) || atoll.IsNumberedDatabase(name) {
 		return api.WithHint(fmt.Errorf("user name %q is reserved, because a gateway stores data under it: %w", name, atoll.ErrInvalid), "choose another name")
 	}
-	paths := []string{name}
+	home := catalog.HomeOf(name)
+	if home != name {
+		if err := b.cat.State().RequireLevel(catalog.LevelEmailNames, `a user's name with "@"`, atoll.ErrUnsupported); err != nil {
+			return err
+		}
+	}
+	if other, err := b.userWithHome(ctx, home); err != nil {
+		return err
+	} else if other != "" && other != name {
+		return api.WithHint(fmt.Errorf("user %q needs the name %q, which is reserved for user %q: %w", name, home, other, atoll.ErrInvalid), "choose another name")
+	}
+	paths := []string{home}
 	for i := range atoll.NumberedDatabases {
-		paths = append(paths, fmt.Sprintf("%s/db%d", name, i))
+		paths = append(paths, fmt.Sprintf("%s/db%d", home, i))
 	}
 	for _, path := range paths {
 		e, err := b.cat.Entry(ctx, path)
@@ -121,7 +140,7 @@ func (b *Backend) checkNewUser(ctx context.Context, name string) error {
 			owner = e.Dir.Owner
 		case e.Medium != nil:
 			owner = e.Medium.Owner
-		case path == name || unlessMissing(err) != nil:
+		case path == home || unlessMissing(err) != nil:
 			return unlessMissing(err)
 		}
 		if owner != "" && owner != name && owner != catalog.Root {

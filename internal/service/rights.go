@@ -129,7 +129,7 @@ func (r rights) place(ctx context.Context, path string, kind catalog.MediumKind)
 	if err := r.confined(ctx, path, kind); err != nil {
 		return err
 	}
-	if name, ok := strings.CutPrefix(path, r.user+"/"); ok && kind == catalog.KindDB && atoll.IsNumberedDatabase(name) {
+	if name, ok := strings.CutPrefix(path, catalog.HomeOf(r.user)+"/"); ok && kind == catalog.KindDB && atoll.IsNumberedDatabase(name) {
 		return nil // These names are the user's, whoever has made the directory.
 	}
 	for p := catalog.ParentPath(path); p != ""; p = catalog.ParentPath(p) {

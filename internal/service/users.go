@@ -69,10 +69,8 @@ func (b *Backend) CreateUser(ctx context.Context, r *atollv1.CreateUserRequest) 
 // checkLoginName refuses a name with which some gateway's clients could not log in. Earlier releases accepted such
 // names, so only new users are checked.
 func checkLoginName(name string) error {
-	why, instead := "", strings.NewReplacer("@", ".", ":", ".").Replace(strings.TrimSpace(name))
+	why, instead := "", strings.ReplaceAll(strings.TrimSpace(name), ":", ".")
 	switch {
-	case strings.Contains(name, "@"):
-		why = `it also names the user's directory, and in a path "@" begins a version`
 	case strings.Contains(name, ":"):
 		why = `in HTTP logins and URLs, ":" ends the name`
 	case name != instead:

@@ -167,7 +167,7 @@ func request(user, name string) route.Request {
 	if path, _, _ := strings.Cut(name, "@"); resp.Numbered(path) {
 		credential = credential.OwnOnly()
 		if user != catalog.Root {
-			name = user + "/" + name
+			name = catalog.HomeOf(user) + "/" + name
 		}
 	}
 	return route.Request{Credential: credential, Action: route.ActionFor(name), Kind: catalog.KindDB, Name: name}

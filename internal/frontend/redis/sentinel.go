@@ -117,7 +117,7 @@ func (t *topology) Masters(ctx context.Context, user string) ([]resp.Master, err
 	list := []database{{name: "db0"}}
 	for _, rec := range records {
 		name := rec.Name
-		if short := strings.TrimPrefix(name, user+"/"); request(user, short).Name == name {
+		if short := strings.TrimPrefix(name, catalog.HomeOf(user)+"/"); request(user, short).Name == name {
 			name = short
 		}
 		switch {
