@@ -102,12 +102,15 @@ type Healing struct {
 	Stall   Stall  `json:"stall,omitzero"`
 }
 
-// Stall describes the segments that a node keeps failing to copy, by the first of them.
+// Stall describes the segments that a node keeps failing to copy or waiting for, by the first of them.
 type Stall struct {
 	Segments int    `json:"segments"`
 	Medium   string `json:"medium"`            // Medium is the name, or else the ID.
 	Damaged  bool   `json:"damaged,omitempty"` // No replica of some block is intact.
 	Err      string `json:"err"`
+
+	Waits  bool         `json:"waits,omitempty"`  // No copy has failed. Medium is empty if it is not known.
+	Silent atoll.NodeID `json:"silent,omitempty"` // The wait is for this node's answer.
 }
 
 // Copyset is a set of nodes in different failure domains that hold the copies

@@ -2,7 +2,7 @@ package controller
 
 import "fmt"
 
-// stalls names the copies that keep failing, each of which holds up a repair or a drain.
+// stalls names the copies that keep failing or waiting, each of which holds up a repair or a drain.
 func (h *judge) stalls() {
 	for _, id := range sortedNodes(h.st) {
 		healing := h.st.Nodes[id].Report.Healing
@@ -17,7 +17,10 @@ func (h *judge) stalls() {
 				`save what is readable, then delete the medium and purge it from the trash`, s.Medium)
 		}
 		p := h.add(degraded, "repair-stalled", fix, "a repair or drain cannot finish, because node %v cannot copy %q: %s", id, s.Medium, cause)
-		if s.Segments > 1 {
+		if s.Waits {
+			cause, p.Fix = waitOf(s)
+			p.Text = fmt.Sprintf("a repair or drain cannot finish, because node %v waits for %s", id, cause)
+		} else if s.Segments > 1 {
 			p.Text += fmt.Sprintf(" (%d segments fail in all)", s.Segments)
 		}
 		p.Object, p.Private = "node "+id.String(), true

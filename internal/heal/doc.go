@@ -36,6 +36,10 @@
 //	    new member takes the place of the old one. A shard of another place, from
 //	    an earlier or given up move, is evicted first: the member in that place was
 //	    read back when it got it (H4).
+//	H8  Where the members differ even so, the medium's head and manifest decide
+//	    instead of H1 and H2 (medium M2, M6). A segment that they say is dropped
+//	    does not count. For one that they say is sealed, the new member needs a
+//	    copy of that length, whatever the staying members hold.
 //
 // The package does not choose nodes, and is not in the data path.
 package heal

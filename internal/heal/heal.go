@@ -32,6 +32,9 @@ type Media interface {
 	// Settle seals and completes what the last owner of a medium left, if it has
 	// no owner now; ErrBusy if it has.
 	Settle(ctx context.Context, id atoll.MediumID) error
+	// Lengths returns the sealed lengths that a medium has recorded for some of its segments, and 0 for
+	// those that it has dropped. It leaves out the others.
+	Lengths(ctx context.Context, id atoll.MediumID, segs []atoll.SegmentID) (map[atoll.SegmentID]atoll.BlockNo, error)
 }
 
 // Options of Open. Catalog, Nodes and Local are required.

@@ -34,8 +34,9 @@ func (v *verdict) done() bool { return len(v.jobs)+len(v.waiting)+len(v.silent) 
 
 // judge decides, from what the members of a set hold, what its new member id is
 // to copy. verified are its copies that were read back. lives tells of a member
-// that is on its way out whether it has to answer.
-func judge(set catalog.Copyset, id atoll.NodeID, held map[atoll.NodeID]held, verified map[atoll.SegmentID]atoll.BlockNo, lives func(atoll.NodeID) bool) verdict {
+// that is on its way out whether it has to answer. recorded holds what Media.Lengths
+// has said of some segments (H8).
+func judge(set catalog.Copyset, id atoll.NodeID, held map[atoll.NodeID]held, verified, recorded map[atoll.SegmentID]atoll.BlockNo, lives func(atoll.NodeID) bool) verdict {
 	var v verdict
 	witnesses := slices.DeleteFunc(slices.Clone(set.Nodes), set.Leaving)
 	if len(witnesses) == 0 {
@@ -57,7 +58,12 @@ func judge(set catalog.Copyset, id atoll.NodeID, held map[atoll.NodeID]held, ver
 		v.silent = append(v.silent, id)
 	}
 	for seg := range all {
-		v.segment(set, id, held, witnesses, seg, verified)
+		switch length, known := recorded[seg]; {
+		case !known:
+			v.segment(set, id, held, witnesses, job{seg: seg}, verified)
+		case length > 0:
+			v.segment(set, id, held, nil, job{seg: seg, length: length}, verified)
+		}
 	}
 	slices.SortFunc(v.jobs, func(a, b job) int { return compare(a.seg, b.seg) })
 	slices.SortFunc(v.waiting, compare)
@@ -65,14 +71,16 @@ func judge(set catalog.Copyset, id atoll.NodeID, held map[atoll.NodeID]held, ver
 }
 
 // segment judges one segment. It is copied when the sealed copies agree on its
-// length (H1), and is settled when every witness has such a copy.
-func (v *verdict) segment(set catalog.Copyset, id atoll.NodeID, held map[atoll.NodeID]held, witnesses []atoll.NodeID, seg atoll.SegmentID, verified map[atoll.SegmentID]atoll.BlockNo) {
-	j := job{seg: seg}
+// length (H1), and is settled when every witness has such a copy. If j has a length,
+// copies of other lengths do not count (H8).
+func (v *verdict) segment(set catalog.Copyset, id atoll.NodeID, held map[atoll.NodeID]held, witnesses []atoll.NodeID, j job, verified map[atoll.SegmentID]atoll.BlockNo) {
+	seg, recorded := j.seg, j.length
+	j.length = 0
 	var damaged []atoll.NodeID
 	agree := true
 	for _, n := range set.Nodes {
 		c, has := held[n][seg]
-		if !has || !c.Sealed {
+		if !has || !c.Sealed || recorded != 0 && c.Length != recorded {
 			continue
 		}
 		agree = agree && (j.length == 0 || j.length == c.Length)

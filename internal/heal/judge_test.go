@@ -60,6 +60,12 @@ func TestJudge(t *testing.T) {
 		{"it is sealed nowhere", lost, [5]string{1: "1=20u", 2: "1=20u", 4: "-"}, "", false, "waits [1]"},
 		{"members differ", lost, [5]string{1: "1=20", 2: "1=24", 4: "-"}, "", false, "waits [1]"},
 		{"the old one differs", lost, [5]string{1: "1=20", 2: "1=20", 3: "1=24", 4: "-"}, "", true, "waits [1]"},
+		{"only the old one has it, recorded 1=0", lost, [5]string{1: "-", 2: "-", 3: "1=20", 4: "-"}, "", true, "done"},
+		{"only the old one has it, recorded 1=20", lost, [5]string{1: "-", 2: "-", 3: "1=20", 4: "-"}, "", true, "copy 1=20 from [3]"},
+		{"a member lacks it, recorded 1=20", lost, [5]string{1: "1=20", 2: "-", 4: "1=20"}, "1=20", false, "done"},
+		{"members differ, recorded 1=24", lost, [5]string{1: "1=20", 2: "1=24", 4: "1=20"}, "1=20", false, "copy 1=24 from [2]"},
+		{"none has the length, recorded 1=24", lost, [5]string{1: "1=20", 2: "1=24u", 4: "1=20"}, "1=20", false, "waits [1]"},
+		{"a member does not answer, recorded 1=0", lost, [5]string{1: "1=20", 4: "-"}, "", false, "silent [2]"},
 		{"a damaged one is asked last", lost, [5]string{1: "1=20d", 2: "1=20", 4: "-"}, "", false, "copy 1=20 from [2 1]"},
 		{"a member more", grow, [5]string{1: "1=20", 2: "1=20", 4: "-"}, "", false, "copy 1=20 from [1 2]"},
 		{"the only member is replaced", last, [5]string{3: "1=20", 4: "1=20"}, "1=20", true, "done"},
@@ -81,7 +87,11 @@ func TestJudge(t *testing.T) {
 			for seg, i := range parse(t, c.verified) {
 				verified[seg] = i.Length
 			}
-			v := judge(c.set, 4, lists, verified, func(atoll.NodeID) bool { return c.lives })
+			recorded := map[atoll.SegmentID]atoll.BlockNo{}
+			if _, text, is := strings.Cut(c.name, "recorded "); is {
+				recorded[segID(1)] = parse(t, text)[segID(1)].Length
+			}
+			v := judge(c.set, 4, lists, verified, recorded, func(atoll.NodeID) bool { return c.lives })
 			var out []string
 			for _, j := range v.jobs {
 				out = append(out, fmt.Sprintf("copy %d=%d from %v", j.seg.Ordinal, j.length, j.from))

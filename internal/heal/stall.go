@@ -30,10 +30,7 @@ type failure struct {
 func (w *worker) noteFailure(ctx context.Context, seg atoll.SegmentID, err error) {
 	f := w.failure(seg)
 	if f.count, f.err = f.count+1, err; f.count >= stallAfter {
-		f.medium = seg.Medium.String()
-		if rec, err := w.h.opts.Catalog.Medium(ctx, seg.Medium); err == nil && rec.Name != "" {
-			f.medium = rec.Name
-		}
+		f.medium = w.h.nameOf(ctx, seg.Medium)
 		if errors.Is(err, atoll.ErrCorrupt) {
 			f.retry = time.Now().Add(min(again<<min(f.count-stallAfter+1, 10), maxPause))
 		}
@@ -41,6 +38,14 @@ func (w *worker) noteFailure(ctx context.Context, seg atoll.SegmentID, err error
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.failures[seg] = f
+}
+
+// nameOf returns a medium's name, or else its ID.
+func (h *Healer) nameOf(ctx context.Context, id atoll.MediumID) string {
+	if rec, err := h.opts.Catalog.Medium(ctx, id); err == nil && rec.Name != "" {
+		return rec.Name
+	}
+	return id.String()
 }
 
 func (w *worker) failure(seg atoll.SegmentID) failure {

@@ -22,7 +22,6 @@ const (
 	settleAgain  = 10 * time.Second
 	settlesMost  = 4 // media settled in one pass
 	settleTime   = 30 * time.Second
-	tellAgain    = 20 * time.Second
 )
 
 // worker makes one node of this process a member of the copysets that it is to
@@ -39,7 +38,6 @@ type worker struct {
 	verified map[atoll.SegmentID]atoll.BlockNo
 	places   map[atoll.CopysetID]atoll.NodeID // the old members whose places verified is about
 	tried    map[atoll.MediumID]time.Time
-	told     time.Time
 
 	mu struct {
 		sync.Mutex
@@ -48,15 +46,15 @@ type worker struct {
 		bytes int64     // done then
 
 		failures map[atoll.SegmentID]failure
+		waits    map[atoll.CopysetID]wait
 	}
 }
 
 func newWorker(h *Healer, id atoll.NodeID, node Node) *worker {
 	w := &worker{h: h, id: id, node: node, seen: map[atoll.CopysetID]time.Time{}, stalled: map[atoll.CopysetID]time.Time{},
 		verified: map[atoll.SegmentID]atoll.BlockNo{}, places: map[atoll.CopysetID]atoll.NodeID{}, tried: map[atoll.MediumID]time.Time{}}
-	w.told = time.Now()
 	w.pacer = &limiter{rate: h.repairRate, users: h.opts.Users}
-	w.mu.at, w.mu.failures = time.Now(), map[atoll.SegmentID]failure{}
+	w.mu.at, w.mu.failures, w.mu.waits = time.Now(), map[atoll.SegmentID]failure{}, map[atoll.CopysetID]wait{}
 	return w
 }
 
@@ -93,7 +91,7 @@ func (w *worker) ripe(sets []catalog.Copyset) []catalog.Copyset {
 		if w.seen[set.ID].IsZero() {
 			w.seen[set.ID] = time.Now()
 		}
-		if time.Since(w.seen[set.ID]) >= w.h.opts.Delay && len(out) < setsAtOnce {
+		if time.Since(w.seen[set.ID]) >= w.h.opts.Delay && !w.rests(set.ID) && len(out) < setsAtOnce {
 			out = append(out, set)
 		}
 	}
@@ -101,6 +99,7 @@ func (w *worker) ripe(sets []catalog.Copyset) []catalog.Copyset {
 		if !slices.ContainsFunc(sets, func(s catalog.Copyset) bool { return s.ID == id }) {
 			delete(w.seen, id)
 			delete(w.stalled, id)
+			w.forgetWait(id)
 			w.forgetFailures(func(seg atoll.SegmentID) bool { return seg.Copyset == id })
 		}
 	}
@@ -128,18 +127,25 @@ func (w *worker) pass(ctx context.Context, st *catalog.State, sets []catalog.Cop
 	var waiting []atoll.SegmentID
 	known := lookup{}
 	for i, set := range sets {
-		v := judge(set, w.id, lists, w.verified, func(id atoll.NodeID) bool { return lives(st, id) })
-		v.waiting = slices.DeleteFunc(v.waiting, func(s atoll.SegmentID) bool { return w.ignore(ctx, known, s) })
+		decide := func(recorded map[atoll.SegmentID]atoll.BlockNo) verdict {
+			v := judge(set, w.id, lists, w.verified, recorded, func(id atoll.NodeID) bool { return lives(st, id) })
+			v.waiting = slices.DeleteFunc(v.waiting, func(s atoll.SegmentID) bool { return w.ignore(ctx, known, s) })
+			return v
+		}
+		v := decide(nil)
+		waiting = append(waiting, v.waiting...)
+		if recorded := w.recorded(ctx, set, v.waiting); len(recorded) > 0 {
+			v = decide(recorded)
+		}
 		verdicts[i] = v
 		jobs = append(jobs, v.jobs...)
-		waiting = append(waiting, v.waiting...)
 	}
 	w.expect(jobs, len(waiting))
-	w.tell(ctx, sets, verdicts)
 	failed := w.copyAll(ctx, jobs)
 	for i, set := range sets {
 		v := &verdicts[i]
-		if slices.ContainsFunc(v.jobs, func(j job) bool { return !failed[j.seg] }) {
+		copied := slices.ContainsFunc(v.jobs, func(j job) bool { return !failed[j.seg] })
+		if copied {
 			delete(w.stalled, set.ID)
 		} else {
 			w.stalled[set.ID] = time.Now()
@@ -148,7 +154,12 @@ func (w *worker) pass(ctx context.Context, st *catalog.State, sets []catalog.Cop
 		w.forgetFailures(func(seg atoll.SegmentID) bool {
 			return seg.Copyset == set.ID && !slices.ContainsFunc(v.jobs, func(j job) bool { return j.seg == seg })
 		})
-		progress = w.finish(ctx, set, v) || progress
+		finished := w.finish(ctx, set, v)
+		if progress = progress || finished; finished || copied || len(v.jobs) > 0 {
+			w.forgetWait(set.ID)
+		} else {
+			w.noteWait(ctx, set.ID, v)
+		}
 	}
 	if len(jobs) > len(failed) {
 		progress = true
@@ -174,24 +185,6 @@ func (w *worker) forget(set atoll.CopysetID) {
 		}
 	}
 	delete(w.places, set)
-}
-
-// tell says now and then what holds moves up.
-func (w *worker) tell(ctx context.Context, sets []catalog.Copyset, verdicts []verdict) {
-	if time.Since(w.told) < tellAgain {
-		return
-	}
-	for i, v := range verdicts {
-		if len(v.waiting)+len(v.silent) == 0 || len(v.jobs) > 0 {
-			continue
-		}
-		first := "none"
-		if len(v.waiting) > 0 {
-			first = v.waiting[0].String()
-		}
-		w.told = time.Now()
-		w.h.log.InfoContext(ctx, "replacement waits", "copyset", sets[i].ID, "node", w.id, "unsettled", len(v.waiting), "first", first, "silent", v.silent)
-	}
 }
 
 func (w *worker) failed(ctx context.Context, what string, set atoll.CopysetID, err error) {
@@ -314,6 +307,7 @@ func (w *worker) settle(ctx context.Context, waiting []atoll.SegmentID) {
 	if w.h.opts.Media == nil {
 		return
 	}
+	slices.SortStableFunc(waiting, func(a, b atoll.SegmentID) int { return w.tried[a.Medium].Compare(w.tried[b.Medium]) })
 	done := 0
 	for _, seg := range waiting {
 		if time.Since(w.tried[seg.Medium]) < settleAgain || done == settlesMost || ctx.Err() != nil {
@@ -326,9 +320,6 @@ func (w *worker) settle(ctx context.Context, waiting []atoll.SegmentID) {
 			w.failed(ctx, "medium not checkpointed; its copyset waits for it", seg.Copyset, err)
 		}
 		cancel()
-	}
-	if len(waiting) == 0 {
-		clear(w.tried)
 	}
 }
 
@@ -357,6 +348,6 @@ func (w *worker) progress() *catalog.Healing {
 		w.mu.at, w.mu.bytes = time.Now(), w.mu.Done
 	}
 	p := w.mu.Healing
-	p.Stall = stallOf(w.mu.failures)
+	p.Stall = withWaits(stallOf(w.mu.failures), w.mu.waits)
 	return &p
 }

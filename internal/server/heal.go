@@ -31,6 +31,11 @@ const sweepMost = time.Minute
 // settling settles media for the controller and the healer.
 type settling struct{ s *Server }
 
+// Lengths implements heal.Media.
+func (m settling) Lengths(ctx context.Context, id atoll.MediumID, segs []atoll.SegmentID) (map[atoll.SegmentID]atoll.BlockNo, error) {
+	return medium.RecordedLengths(ctx, medium.Options{Catalog: m.s.cat, Nodes: m.s.nodes}, id, segs)
+}
+
 // Settle implements controller.Media and heal.Media.
 func (m settling) Settle(ctx context.Context, id atoll.MediumID) error {
 	left, err := medium.Settle(ctx, medium.Options{

@@ -90,6 +90,10 @@ func (m settling) Settle(ctx context.Context, id atoll.MediumID) error {
 	return err
 }
 
+func (m settling) Lengths(ctx context.Context, id atoll.MediumID, segs []atoll.SegmentID) (map[atoll.SegmentID]atoll.BlockNo, error) {
+	return medium.RecordedLengths(ctx, m.opts, id, segs)
+}
+
 func (d *warden) local() map[atoll.NodeID]heal.Node {
 	out := map[atoll.NodeID]heal.Node{}
 	for _, m := range d.w.machines {
