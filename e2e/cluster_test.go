@@ -21,6 +21,7 @@ type cluster struct {
 	program string // that servers join with; empty for the one under test
 	nbd     bool   // whether they serve NBD on TCP
 	all     []*server
+	prepare func(*server) // if set, it is called before a server first starts
 }
 
 // join starts one more process with the roles.
@@ -38,6 +39,9 @@ func (c *cluster) join(roles string, flags ...string) *server {
 	if len(c.all) > 0 {
 		first := c.all[0]
 		s.args = append(s.args, "--join", first.api(), "--token", strings.TrimSpace(first.atoll("token", "create", "-q")))
+	}
+	if c.prepare != nil {
+		c.prepare(s)
 	}
 	s.start()
 	c.all = append(c.all, s)

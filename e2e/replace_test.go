@@ -1,7 +1,6 @@
 package e2e_test
 
 import (
-	"os"
 	"strconv"
 	"testing"
 
@@ -9,11 +8,25 @@ import (
 )
 
 // Under load, a working disk and a dead one are replaced and a host is drained, each by one command.
-// The old disks stay in the settings, and the cluster comes back whole after all its servers are killed.
-func TestReplaceDisksThenKillAll(t *testing.T) {
+// The old disks stay in the settings, and the cluster comes back whole after a power cut of all its servers under load.
+func TestReplaceDisksThenCutPower(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
-	c := &cluster{t: t}
+	disks := newLoopDisks(t)
+	if !isolated(t) {
+		return
+	}
+	c := &cluster{t: t, prepare: func(s *server) {
+		disks.add(s.data)
+		disks.add(s.dir + "/disk")
+	}}
+	defer func() {
+		for _, s := range c.all {
+			if s.cmd != nil { // A clean stop would wait for a quorum.
+				s.kill()
+			}
+		}
+	}()
 	first, second, third := c.join("controller,node,gateway"), c.join("controller,node"), c.join("controller,node")
 	c.healthy(first, 3)
 	uri := first.create("disk", "16M")
@@ -24,37 +37,33 @@ func TestReplaceDisksThenKillAll(t *testing.T) {
 	second.refuses(3, "node 99", "node", "replace", "99", tempDir(t))
 	second.refuses(2, "itself", "node", "replace", working, second.dir+"/disk")
 	second.refuses(4, "in use as node "+working, "node", "replace", dead, second.dir+"/disk")
-	second.atoll("node", "replace", working, tempDir(t), "--wait")
-	if err := os.Rename(third.dir+"/disk", third.dir+"/dead"); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Mkdir(third.dir+"/disk", 0o700); err != nil {
-		t.Fatal(err)
-	}
+	second.atoll("node", "replace", working, disks.add(tempDir(t)), "--wait")
+	disks.fail(third.dir + "/disk")
+	disks.add(third.dir + "/disk")
 	c.awaitUp(third, 2)
 	third.atoll("node", "replace", dead, third.dir+"/disk", "--wait")
 
 	first.refuses(7, "add a node first", "host", "drain", "host1")
 	first.refuses(3, "host1, host2, host3", "host", "drain", "host9")
-	first.atoll("node", "add", tempDir(t))
+	first.atoll("node", "add", disks.add(tempDir(t)))
 	c.join("node")
 	c.healthy(first, 5)
 	first.atoll("host", "drain", "host1", "--remove", "--wait")
-	if err := l.stop(); err != nil || l.broken.Load() > 0 {
-		t.Fatalf("%d errors: %v", l.broken.Load(), err)
+	ops := l.ops.Load()
+	eventually(t, "the load goes on", func() bool { return l.ops.Load() > ops+200 || l.broken.Load() > 0 })
+	if l.broken.Load() > 0 {
+		t.Fatalf("%d errors: %v", l.broken.Load(), l.stop())
 	}
-	before := first.atoll("volume", "export", "disk", "-")
 
-	for _, s := range c.all {
-		s.kill()
-	}
+	disks.cutPower(c.all)
+	l.wait(t)
 	for _, s := range c.all { // None is ready before a majority of the controllers runs.
 		s.spawn()
 	}
 	c.healthy(first, 3)
-	if first.atoll("volume", "export", "disk", "-") != before {
-		t.Error("the volume has changed")
-	}
+	conn := dial(t, uri)
+	defer conn.Close()
+	t.Logf("%d durable blocks are right", h.verify(t, conn))
 	first.atoll("volume", "check", "disk", "--read")
 }
 

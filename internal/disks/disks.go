@@ -41,6 +41,8 @@ type Disk struct {
 	id     node.Identity
 	Record catalog.Node
 
+	watchdog *watchdog
+
 	// Set.mu guards the fields below.
 	Node *node.Node // Node is nil while it is "dead" in a demo.
 	Fate string     // Fate is what a demo did to the node, such as killed, paused or slow.
@@ -166,7 +168,7 @@ func (d *Set) open(ctx context.Context, path string, format bool) (_ *Disk, err 
 	if err != nil {
 		return nil, err
 	}
-	k := &Disk{Path: path, dir: dir, fs: dir, shared: dir.WholeFlush(), device: deviceOf(path)}
+	k := &Disk{Path: path, dir: dir, fs: dir, shared: dir.WholeFlush(), device: deviceOf(path), watchdog: newWatchdog()}
 	if d.opts.Faults {
 		k.fault = host.NewFault(dir)
 		k.fs = k.fault
@@ -280,6 +282,20 @@ func (d *Set) committer(k *Disk) *node.Committer {
 
 // Register announces all disks again under a new session.
 func (d *Set) Register(ctx context.Context) error {
+	registered, err := d.registerAll(ctx)
+	if err != nil {
+		return err
+	}
+	errs := make([]error, len(registered))
+	var all sync.WaitGroup
+	for i, k := range registered {
+		all.Go(func() { errs[i] = d.reportOne(ctx, k) })
+	}
+	all.Wait()
+	return errors.Join(errs...)
+}
+
+func (d *Set) registerAll(ctx context.Context) (registered []*Disk, err error) {
 	d.changing.Lock() // The lock keeps a node that is being dropped from coming up again.
 	defer d.changing.Unlock()
 	for _, k := range d.List() {
@@ -290,13 +306,11 @@ func (d *Set) Register(ctx context.Context) error {
 			if errors.Is(err, atoll.ErrIdentity) && d.cat.State().Nodes[k.Record.ID].State == catalog.NodeRemoved {
 				continue // The watcher drops the disk.
 			}
-			return err
+			return nil, err
 		}
-		if err := d.reportOne(ctx, k); err != nil {
-			return err
-		}
+		registered = append(registered, k)
 	}
-	return nil
+	return registered, nil
 }
 
 // List returns copies of the disks in order of their ids.
@@ -357,16 +371,23 @@ func (d *Set) Report(ctx context.Context) {
 }
 
 func (d *Set) reportOne(ctx context.Context, k *Disk) error {
-	asked, cancel := context.WithTimeout(ctx, ReportTimeout)
-	st, err := k.Node.Stat(asked)
-	cancel()
-	if err != nil && ctx.Err() == nil && asked.Err() != nil && !d.removed(k.Record.ID) {
-		return d.reportSilent(ctx, k)
-	}
-	if err != nil {
+	var st wire.Stat
+	err := k.watchdog.ask(ctx, func(ctx context.Context) (err error) {
+		st, err = k.Node.Stat(ctx)
 		return err
+	})
+	if err == nil && k.watchdog.hangs() {
+		err = errNoAnswer
 	}
-	ctx, cancel = context.WithTimeout(ctx, ReportTimeout)
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.Is(err, atoll.ErrClosed) || errors.Is(err, atoll.ErrUnreachable) || err != nil && d.removed(k.Record.ID):
+		return nil // The node was stopped, which says nothing of its disk.
+	case err != nil:
+		return d.reportBroken(ctx, k, err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, ReportTimeout)
 	defer cancel()
 	n := d.sharers(k.device)
 	r := catalog.NodeReport{
@@ -415,15 +436,22 @@ func (d *Set) pace(k *Disk, now time.Time) (latency time.Duration, load float64)
 	return time.Duration(p.latency * float64(time.Second)), p.load
 }
 
-// reportSilent records in the catalog that a node of this process does not answer.
-func (d *Set) reportSilent(ctx context.Context, k *Disk) error {
+// reportBroken records in the catalog that a node's disk hangs, or that it answers with an error. The former
+// counts as down. The latter counts as read-only, so that its repair starts at once.
+func (d *Set) reportBroken(ctx context.Context, k *Disk, cause error) error {
 	ctx, cancel := context.WithTimeout(ctx, ReportTimeout)
 	defer cancel()
 	last := d.cat.State().Nodes[k.Record.ID].Report
-	if !last.Silent {
+	hung := errors.Is(cause, errNoAnswer) || errors.Is(cause, atoll.ErrTimeout)
+	switch {
+	case hung && !last.Silent:
 		d.log.Warn("node does not answer", "node", k.Record.ID, "path", k.Path)
+	case !hung && !last.ReadOnly:
+		d.log.Error("disk has failed; replace it", "node", k.Record.ID, "path", k.Path, "err", cause)
+		last.ReadOnly = true
+		last.Errors++
 	}
-	last.Silent, last.At = true, time.Now().UTC()
+	last.Silent, last.At = hung, time.Now().UTC()
 	return d.cat.ReportNode(ctx, d.session(), k.Record.ID, last)
 }
 
@@ -455,20 +483,25 @@ func deviceOf(path string) uint64 {
 }
 
 // Close stops every node. A disk that fails meanwhile does not fail the stop: its node recovers
-// at the next start, as after a crash.
+// at the next start, as after a crash. One that hangs holds up Close, but no other node; see UnlessHung.
 func (d *Set) Close() error {
 	d.stopWatch()
 	d.watcher.Wait()
+	var all sync.WaitGroup
 	for _, k := range d.List() {
 		d.nodes.RemoveLocal(k.Record.ID)
-		if k.Node == nil {
-			continue
-		}
-		k.Node.Resume()
-		if err := k.Node.Close(); err != nil {
-			d.log.Error("node not stopped cleanly; check its disk", "node", k.Record.ID, "path", k.Path, "err", err)
-		}
+		all.Go(func() {
+			defer k.watchdog.close()
+			if k.Node == nil {
+				return
+			}
+			k.Node.Resume()
+			if err := k.Node.Close(); err != nil {
+				d.log.Error("node not stopped cleanly; check its disk", "node", k.Record.ID, "path", k.Path, "err", err)
+			}
+		})
 	}
+	all.Wait()
 	d.reads.Close()
 	return nil
 }

@@ -143,12 +143,20 @@ func (d *Set) spelling(path string) (string, bool) {
 
 // watch stops the nodes that are removed or whose directories vanish, and starts those that appear.
 func (d *Set) watch(ctx context.Context) {
+	probed := time.Now()
 	for range retry.Every(ctx, diskWatchEvery) {
+		due := time.Since(probed) >= probeEvery
+		if due {
+			probed = time.Now()
+		}
 		for _, k := range d.List() {
+			if due && k.Node != nil && k.Node.Busy() {
+				k.watchdog.probe(k.fs)
+			}
 			if d.removed(k.Record.ID) {
 				d.log.Info("disk released: its node was removed", "node", k.Record.ID, "path", k.Path)
 				d.drop(k)
-			} else if err := k.stamp.check(k.Path); err != nil {
+			} else if err := k.watchdog.ask(ctx, func(context.Context) error { return k.stamp.check(k.Path) }); err != nil && !errors.Is(err, errNoAnswer) {
 				d.log.Error("disk vanished and its node was stopped; mount it again, or replace it", "node", k.Record.ID, "path", k.Path, "err", err)
 				d.drop(k)
 			}
@@ -193,6 +201,7 @@ func (d *Set) drop(k *Disk) {
 		if k.Node != nil {
 			k.Node.Abort()
 		}
+		k.watchdog.close()
 		_ = k.dir.Close() // Closing only serves to let the file system be unmounted.
 	}()
 	select {
@@ -215,18 +224,23 @@ func (d *Set) withdraw(ctx context.Context) {
 
 // await opens a missing disk if it is back.
 func (d *Set) await(ctx context.Context, path string, m Missing) {
-	switch {
-	case m.probe != nil && !ended(m.probe):
+	if m.probe != nil && !ended(m.probe) {
 		return
-	case isBlank(path):
+	}
+	due, blank := !time.Now().Before(m.retry), false
+	m.probe = unanswered(ctx, []string{path}, func(path string) {
+		if blank = isBlank(path); due {
+			probe(path)
+		}
+	})[path]
+	switch {
+	case m.probe != nil:
+		m.err = errNoAnswer
+	case blank:
 		m.err = nil
-	case time.Now().Before(m.retry):
+	case !due:
 		return
 	default:
-		if m.probe = probeAll(ctx, []string{path})[path]; m.probe != nil {
-			m.err = errNoAnswer
-			break
-		}
 		k, err := d.open(ctx, path, false)
 		if k != nil {
 			d.log.Info("disk is back", "node", k.Record.ID, "path", path)

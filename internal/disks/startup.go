@@ -33,7 +33,7 @@ func (d *Set) openUsed(ctx context.Context, paths []string) (blank []string, err
 	established := d.hasServed()
 	var hung map[string]<-chan struct{}
 	if established {
-		hung = probeAll(ctx, paths)
+		hung = unanswered(ctx, paths, probe)
 	}
 	for _, path := range paths {
 		m := Missing{node: d.History.Nodes[path], probe: hung[path]}
@@ -82,9 +82,9 @@ func (d *Set) removed(id atoll.NodeID) bool {
 	return d.cat.State().Nodes[id].State == catalog.NodeRemoved
 }
 
-// probeAll probes each directory, and returns the probes that have not ended within probeTimeout.
+// unanswered calls probe for each directory, and returns the probes that have not ended within probeTimeout.
 // Their channels close when they do. Nothing interrupts a call to a hung disk, so Close does not wait for them.
-func probeAll(ctx context.Context, paths []string) map[string]<-chan struct{} {
+func unanswered(ctx context.Context, paths []string, probe func(path string)) map[string]<-chan struct{} {
 	probes := map[string]<-chan struct{}{}
 	for _, path := range paths {
 		done := make(chan struct{})

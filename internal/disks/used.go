@@ -1,8 +1,17 @@
 package disks
 
-import "slices"
+import (
+	"context"
+	"sync/atomic"
+)
 
 // AnyUsed reports whether one of the directories holds a node, or cannot be examined.
-func AnyUsed(paths []string) bool {
-	return slices.ContainsFunc(paths, func(path string) bool { return !isBlank(path) })
+func AnyUsed(ctx context.Context, paths []string) bool {
+	var used atomic.Bool
+	hung := unanswered(ctx, paths, func(path string) {
+		if !isBlank(path) {
+			used.Store(true)
+		}
+	})
+	return used.Load() || len(hung) > 0
 }

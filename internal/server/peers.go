@@ -62,7 +62,7 @@ func (s *Server) startDiscovery(context.Context, context.Context) (err error) {
 	}
 	s.onStop(s.discovery.Close)
 	s.self.Discover = func(ctx context.Context, create func() error, join member.JoinFunc) error {
-		return s.discovery.Enter(ctx, discovery.Candidate{HasData: disks.AnyUsed(s.cfg.disks()), Create: create, Join: join})
+		return s.discovery.Enter(ctx, discovery.Candidate{HasData: disks.AnyUsed(ctx, s.cfg.disks()), Create: create, Join: join})
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -250,8 +251,8 @@ func (s *Server) NBDAddr() string { return s.nbd.Addr() }
 // Socket returns the path of the API's Unix socket.
 func (s *Server) Socket() string { return s.home.Path("api.sock") }
 
-// Stop ends everything in order; it returns when nothing runs any more. Volumes
-// are checkpointed and released, so that the next start is quick.
+// Stop ends everything in order; it returns when nothing runs any more, except what
+// waits for a hung disk. Volumes are checkpointed and released, so that the next start is quick.
 func (s *Server) Stop() error {
 	s.mu.Lock()
 	again := s.mu.stopped
@@ -262,23 +263,41 @@ func (s *Server) Stop() error {
 	}
 	close(s.stopping)
 	began := time.Now()
-	for _, d := range s.drainers {
-		d.Drain()
+	handOver := func() error {
+		for _, d := range s.drainers {
+			d.Drain()
+		}
+		if s.router != nil && !s.opts.offline && !s.opts.Demo {
+			s.router.LeaveAll()
+			s.awaitBalancer(began)
+		}
+		return nil
 	}
-	if s.router != nil && !s.opts.offline && !s.opts.Demo {
-		s.router.LeaveAll()
-		s.awaitBalancer(began)
+	join := func() error {
+		s.cancel()
+		s.wg.Wait()
+		return nil
 	}
 	var errs []error
-	for i := len(s.closes) - 1; i >= 0; i-- {
-		if err := s.closes[i](); err != nil {
-			errs = append(errs, err)
-		}
+	for _, step := range slices.Backward(slices.Concat([]func() error{join}, s.closes, []func() error{handOver})) {
+		errs = append(errs, s.stopStep(began, step))
 	}
-	s.cancel()
-	s.wg.Wait()
 	s.log.Info("server stopped", "err", errors.Join(errs...))
 	return errors.Join(errs...)
+}
+
+// While a disk hangs, a step of the stop is left behind once the stop has taken stopPatience, and the step itself
+// stepPatience. The later steps still matter: the process keeps its ports and locks until the disk answers.
+const (
+	stopPatience = 15 * time.Second
+	stepPatience = 3 * time.Second
+)
+
+func (s *Server) stopStep(began time.Time, step func() error) error {
+	if s.disks == nil {
+		return step()
+	}
+	return s.disks.UnlessHung(time.Now().Add(max(stopPatience-time.Since(began), stepPatience)), step)
 }
 
 func (s *Server) openHome(ctx, _ context.Context) error {
