@@ -21,6 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/pki"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // A controller is a server that keeps a copy of the catalog and votes on its
@@ -573,7 +574,7 @@ func (s *Membership) AddController(ctx context.Context, r *atollv1.AddController
 	}
 	var old *atollv1.Controller
 	if r.Replaces != "" {
-		if old, err = findController(now.Controllers, r.Replaces); err != nil {
+		if old, err = s.departing(ctx, now.Controllers, r.Replaces); err != nil {
 			return nil, err
 		}
 	} else if len(now.Controllers) >= maxControllers {
@@ -612,7 +613,7 @@ func (s *Membership) RemoveController(ctx context.Context, r *atollv1.RemoveCont
 	if err != nil {
 		return nil, err
 	}
-	old, err := findController(now.Controllers, r.Server)
+	old, err := s.departing(ctx, now.Controllers, r.Server)
 	if err != nil {
 		return nil, err
 	}
@@ -652,6 +653,25 @@ func (s *Membership) server(name string) (catalog.Process, error) {
 		return catalog.Process{}, api.WithHint(fmt.Errorf("server %q: %w", name, atoll.ErrNotExist), `"atoll status" lists the running servers; name one by its host or API address`)
 	}
 	return catalog.Process{}, api.WithHint(fmt.Errorf("%d servers are named %q: %w", len(found), name, atoll.ErrInvalid), "name it by its API address")
+}
+
+// departing finds a controller that is to lose its role. One that has just died counts as up until its
+// lease ends, so departing waits that long for one that accepts no connection.
+func (s *Membership) departing(ctx context.Context, list []*atollv1.Controller, name string) (*atollv1.Controller, error) {
+	for end := time.Now().Add(3 * atoll.LeaseTTL); ; {
+		old, err := findController(list, name)
+		if err != nil || !old.Up || old.Id == s.home.ID() || time.Now().After(end) || answers(ctx, old.Address) {
+			return old, err
+		}
+		if err := retry.Sleep(ctx, 200*time.Millisecond); err != nil {
+			return nil, err
+		}
+		now, err := s.ListControllers(ctx, nil)
+		if err != nil {
+			return nil, err
+		}
+		list, name = now.Controllers, old.Address
+	}
 }
 
 // findController finds a controller, up or not.
