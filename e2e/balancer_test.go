@@ -21,7 +21,7 @@ type balanced struct {
 	qemuOut   *syncBuffer
 }
 
-// The page's settings and commands run as they are written, while servers pause and die.
+// The page's settings and commands run as they are written, while servers pause and die, and all restart.
 func TestLoadBalancer(t *testing.T) {
 	tiertest.Extended(t)
 	needRoot(t)
@@ -59,6 +59,17 @@ func TestLoadBalancer(t *testing.T) {
 	if text := b.curl("/fs/docs/copy"); text != "hello" {
 		t.Errorf("the file has %q", text)
 	}
+
+	for _, s := range b.all {
+		if s.cmd != nil {
+			s.kill()
+		}
+	}
+	for _, s := range b.all {
+		s.spawn()
+	}
+	b.healthy(other, 3)
+	b.qemu("read -P 4 4k 4k")
 }
 
 // copyAndMoveBack makes docs:/copy by way of a file system with another primary, and copies the volume.

@@ -24,7 +24,8 @@ from_conda() {
 # Garage has neither versioning nor Object Lock.
 [ $# -gt 0 ] || command -v minio >/dev/null || from_conda minio 2025 minio-server || want+=(radosgw)
 if [ -n "${ATOLL_LONG:-}" ] || [ "${ATOLL_TIER:-}" = extended ]; then
-  want+=(rclone haproxy)
+  want+=(rclone haproxy openssl)
+  command -v etcd >/dev/null || from_conda etcd 3 || want+=(etcd-server etcd-client)
   from_conda redis-server 7.4 || echo "cannot install Redis 7.4; the tests of field expiry will say so" >&2
 fi
 [ $# -eq 0 ] || want=("$@")

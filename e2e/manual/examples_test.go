@@ -3,6 +3,7 @@ package manual
 import (
 	"bufio"
 	"context"
+	_ "embed"
 	"flag"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -19,6 +21,9 @@ import (
 )
 
 var program = flag.String("program", "", "run this atoll instead of building one")
+
+//go:embed testdata/functions.sh
+var functions []byte
 
 // prelude makes an empty machine. It first drops its copies of other tests' mounts, which would
 // keep their devices busy.
@@ -33,18 +38,17 @@ mount -t overlay overlay -o "lowerdir=/etc,upperdir=$WORK/etc,workdir=$WORK/over
 	{ cp -a /etc/. "$WORK/etc" && mount --bind "$WORK/etc" /etc; }
 rm -rf /etc/atoll /etc/hosts
 echo '127.0.0.1 localhost h1' >/etc/hosts
-for dir in /var/lib /var/log /var/cache /run /mnt /srv /root; do mkdir -p "$WORK$dir"; mount -n --bind "$WORK$dir" $dir; done
+own_directories first
 cd /root
-serve() {
-	local log=$(mktemp "$WORK/server-XXXX.log")
-	atoll server "$@" >"$log" 2>&1 3>&- &
-	until grep -q 'server ready' "$log"; do kill -0 $! || return; sleep 0.1; done
-}
+mkdir "$WORK"/{bin,machines,servers}
+ln -s "$PROGRAMS/atoll" "$WORK/bin"
+printf '#!/bin/bash\nsystemctl "$@"\n' | install /dev/stdin "$WORK/bin/systemctl" # "atoll setup" calls it.
 set +e
-exec 3>&1
+exec 3>&1 4>&2
 `
 
-// The examples of every page work, and print what the page shows.
+// The examples of every page work, and print what the page shows. So do the procedures of the admin pages,
+// and their clusters then survive a restart of all servers.
 func TestExamples(t *testing.T) {
 	tiertest.Extended(t)
 	if os.Getuid() != 0 {
@@ -66,16 +70,47 @@ func TestExamples(t *testing.T) {
 	if len(pages) == 0 {
 		t.Fatal("the manual has no pages")
 	}
-	for _, page := range pages {
-		text, err := os.ReadFile(page)
+	for _, name := range pages {
+		text, err := os.ReadFile(name)
 		must(t, err)
-		if steps := parse(string(text)); len(steps) > 0 {
-			t.Run(filepath.Base(page), func(t *testing.T) {
-				sh := startShell(t, bin)
-				for _, s := range steps {
-					sh.check(t, s)
-				}
-			})
+		admin := filepath.Base(filepath.Dir(name)) == "admin"
+		steps := parse(string(text), admin).steps
+		if len(steps) == 0 {
+			continue
+		}
+		if admin {
+			steps = append(steps, step{line: strings.Count(string(text), "\n"), command: "restart_all"})
+		}
+		t.Run(filepath.Base(name), func(t *testing.T) {
+			t.Parallel()
+			sh := startShell(t, bin)
+			sh.provide(t, string(text))
+			for _, s := range steps {
+				sh.check(t, s)
+			}
+		})
+	}
+}
+
+// provide copies the rarer programs that a page uses out of the cache, which its machine does not see.
+func (sh *shell) provide(t *testing.T, page string) {
+	copyAs := func(name, path string) { must(t, exec.Command("cp", path, sh.dir+"/programs/"+name).Run()) }
+	must(t, os.Mkdir(sh.dir+"/programs", 0o700))
+	if strings.Contains(page, "atoll-released") {
+		path, err := exec.Command("bash", "../../scripts/release.sh").Output()
+		if err != nil {
+			t.Skipf("the last release cannot be built: %v", err)
+		}
+		copyAs("atoll-released", strings.TrimSpace(string(path)))
+	}
+	if strings.Contains(page, "empty_etcd") {
+		cache, _ := os.UserCacheDir()
+		for _, name := range []string{"etcd", "etcdctl"} {
+			if path, err := exec.LookPath(cache + "/atoll/tools/etcd/bin/" + name); err == nil {
+				copyAs(name, path)
+			} else if _, err := exec.LookPath(name); err != nil {
+				t.Skipf("%s is not installed", name)
+			}
 		}
 	}
 }
@@ -92,14 +127,19 @@ type shell struct {
 	dir      string
 	commands io.Writer
 	codes    *bufio.Scanner
+	words    []string // words alternates the page's placeholders and their values.
 }
 
 func startShell(t *testing.T, bin string) *shell {
 	dir, err := os.MkdirTemp("", "manual-")
 	must(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	must(t, os.WriteFile(dir+"/functions.sh", functions, 0o600))
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	cmd := exec.CommandContext(ctx, "bash")
-	cmd.Env = []string{"PATH=" + bin + ":/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "USER=root", "LC_ALL=C.UTF-8", "TZ=UTC", "ATOLL_SPARE=0", "WORK=" + dir}
+	cmd.Env = []string{
+		"PATH=" + dir + "/bin:" + dir + "/programs:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "USER=root", "LC_ALL=C.UTF-8", "TZ=UTC", "ATOLL_SPARE=0",
+		"WORK=" + dir, "PROGRAMS=" + bin, "BASH_ENV=" + dir + "/functions.sh",
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWNET | syscall.CLONE_NEWUTS}
 	cmd.Stderr = t.Output()
 	commands, err := cmd.StdinPipe()
@@ -112,7 +152,7 @@ func startShell(t *testing.T, bin string) *shell {
 		logs, _ := filepath.Glob(dir + "/server-*.log")
 		for _, name := range logs {
 			if text, _ := os.ReadFile(name); t.Failed() {
-				t.Logf("end of a server's log:\n%s", text[max(0, len(text)-2000):])
+				t.Logf("end of %s:\n%s", filepath.Base(name), text[max(0, len(text)-2000):])
 			}
 		}
 		must(t, os.RemoveAll(dir))
@@ -122,36 +162,48 @@ func startShell(t *testing.T, bin string) *shell {
 	}
 	_, err = io.WriteString(commands, prelude)
 	must(t, err)
-	return &shell{dir, commands, bufio.NewScanner(codes)}
+	return &shell{dir: dir, commands: commands, codes: bufio.NewScanner(codes)}
 }
 
-// run returns what a command printed, and whether it succeeded.
-func (sh *shell) run(t *testing.T, s step) (output string, ok bool) {
-	_, err := fmt.Fprintf(sh.commands, "rm -f \"$WORK/out\"; { %s\n} </dev/null >\"$WORK/out\" 2>&1 3>&-; echo $? >&3\n", s.command)
+// run returns what a command printed, and its exit code.
+func (sh *shell) run(t *testing.T, s step) (output string, code int) {
+	fill := strings.NewReplacer(sh.words...).Replace
+	stdin, stderr := os.DevNull, 1
+	if s.stdin != "" {
+		stdin = sh.dir + "/in"
+		must(t, os.WriteFile(stdin, []byte(fill(s.stdin)), 0o600))
+	}
+	if s.defines != "" {
+		stderr = 4
+	}
+	_, err := fmt.Fprintf(sh.commands, "rm -f \"$WORK/out\"; { %s\n} <%s >\"$WORK/out\" 2>&%d 3>&- 4>&-; echo $? >&3\n", fill(s.command), stdin, stderr)
 	ended := err == nil && sh.codes.Scan()
 	text, _ := os.ReadFile(sh.dir + "/out")
 	if !ended {
 		t.Fatalf("line %d: %s\ndid not end, or ended the shell:\n%s", s.line, s.command, text)
 	}
-	return string(text), sh.codes.Text() == "0"
+	code, err = strconv.Atoi(sh.codes.Text())
+	must(t, err)
+	return string(text), code
 }
 
 // check runs a command, and compares its result with the page.
 func (sh *shell) check(t *testing.T, s step) {
-	wantOK := !strings.HasSuffix(s.command, "# fails")
-	for deadline := time.Now().Add(90 * time.Second); ; time.Sleep(300 * time.Millisecond) {
-		output, ok := sh.run(t, s)
-		missing := firstMissing(s.output, output)
-		matches := ok == wantOK && missing == ""
-		if !matches && s.retry && time.Now().Before(deadline) {
+	for began := time.Now(); ; time.Sleep(300 * time.Millisecond) {
+		output, code := sh.run(t, s)
+		missing, ok := firstMissing(s.output, output), code == s.exit || s.exit == anyFailure && code != 0
+		if (!ok || missing != "") && s.retry && time.Since(began) < 90*time.Second {
 			continue
 		}
-		t.Logf("$ %s\n%s", s.command, output)
-		if ok != wantOK {
-			t.Fatalf("line %d: success of the command is %v, want %v", s.line, ok, wantOK)
+		t.Logf("(%.1f s) $ %s\n%s", time.Since(began).Seconds(), s.command, output)
+		if !ok {
+			t.Fatalf("line %d: the command exits with %d", s.line, code)
 		}
 		if missing != "" {
 			t.Errorf("line %d: the output lacks %q", s.line, missing)
+		}
+		if s.defines != "" { // The latest value of a word comes first, and so counts.
+			sh.words = append([]string{s.defines, strings.TrimSpace(output)}, sh.words...)
 		}
 		return
 	}
