@@ -119,18 +119,20 @@ func TestStartWithoutTheReplacedDisk(t *testing.T) {
 	dir := testDir(t)
 	data := filepath.Join(dir, "data")
 	s := start(t, testConfig(t, data, "--disk", filepath.Join(dir, "a")), Options{})
-	if _, err := s.control.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: testDir(t)}); err != nil {
-		t.Fatal(err)
+	for range 3 { // With fewer, the leader may make a copyset that cannot spare the first node.
+		if _, err := s.control.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: testDir(t)}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if _, err := s.control.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 1, State: "draining", Heir: 2, Remove: true}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the old disk is released", func() bool { return len(s.disks.List()) == 1 })
+	eventually(t, "the old disk is released", func() bool { return len(s.disks.List()) == 3 })
 	mustStop(t, s)
 
 	s = start(t, testConfig(t, data), Options{})
 	defer mustStop(t, s)
-	if got := s.disks.List(); len(got) != 1 || len(s.disks.Missing()) > 0 {
+	if got := s.disks.List(); len(got) != 3 || len(s.disks.Missing()) > 0 {
 		t.Errorf("%d disks are served, and %v missing", len(got), s.disks.Missing())
 	}
 }
