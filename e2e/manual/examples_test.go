@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -21,6 +22,8 @@ import (
 )
 
 var program = flag.String("program", "", "run this atoll instead of building one")
+
+var makesMachines = regexp.MustCompile(`<!-- run: (cluster|.* machine) `)
 
 //go:embed testdata/functions.sh
 var functions []byte
@@ -70,6 +73,10 @@ func TestExamples(t *testing.T) {
 	if len(pages) == 0 {
 		t.Fatal("the manual has no pages")
 	}
+	// Pages with several machines mostly wait, but too many servers at once starve each other's leases.
+	single, several := make(chan struct{}, 1), make(chan struct{}, 2)
+	var all sync.WaitGroup
+	defer all.Wait()
 	for _, name := range pages {
 		text, err := os.ReadFile(name)
 		must(t, err)
@@ -81,13 +88,20 @@ func TestExamples(t *testing.T) {
 		if admin {
 			steps = append(steps, step{line: strings.Count(string(text), "\n"), command: "restart_all"})
 		}
-		t.Run(filepath.Base(name), func(t *testing.T) {
-			t.Parallel()
-			sh := startShell(t, bin)
-			sh.provide(t, string(text))
-			for _, s := range steps {
-				sh.check(t, s)
-			}
+		turn := single
+		if makesMachines.Match(text) {
+			turn = several
+		}
+		all.Go(func() {
+			turn <- struct{}{}
+			defer func() { <-turn }()
+			t.Run(filepath.Base(name), func(t *testing.T) {
+				sh := startShell(t, bin)
+				sh.provide(t, string(text))
+				for _, s := range steps {
+					sh.check(t, s)
+				}
+			})
 		})
 	}
 }
