@@ -345,6 +345,13 @@ func TestThreeControllers(t *testing.T) {
 			t.Errorf("controller %d killed: stall of %v", i+1, stall)
 		}
 		g.atoll("volume", "create", fmt.Sprintf("new%d", i), "64M", "--replicas", "3")
+		if i == 0 {
+			eventually(t, "one cause names the server", func() bool {
+				out := g.try("status").out
+				return strings.Count(out, "\n  - ") == 1 && strings.Contains(out, "\n  - server host1 is down\n") &&
+					strings.Contains(out, `"atoll controller replace host1 NEW"`) && strings.Contains(out, "4 of 5 running")
+			})
+		}
 		victim.start()
 		c.healthy(g, 4)
 		l.cancel()

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
-	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/failover"
 	"github.com/atollstore/atoll/internal/pki"
 )
@@ -114,12 +113,12 @@ func identify(o Options, in *sessions, local bool, next http.Handler) http.Handl
 			} else if asksFirst {
 				w.Header()["Www-Authenticate"] = []string{basicChallenge, "Bearer"}
 			}
-			status, code := http.StatusUnauthorized, "unauthenticated"
-			if errors.Is(err, atoll.ErrTimeout) || errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrUnreachable) {
-				status, code = http.StatusServiceUnavailable, "unavailable" // who calls may be right: it is not known now
+			if undecided(err) { // who calls may be right: it is not known now
+				writeUndecided(w, in.explainLogin(err))
+				return
 			}
-			w.WriteHeader(status)
-			_ = json.NewEncoder(w).Encode(map[string]string{"code": code, "message": err.Error()})
+			w.WriteHeader(http.StatusUnauthorized)
+			_ = json.NewEncoder(w).Encode(map[string]string{"code": "unauthenticated", "message": err.Error()})
 			return
 		}
 		if err == nil {
@@ -145,7 +144,11 @@ func isFileClient(r *http.Request) bool {
 
 func callerOf(o Options, in *sessions, local bool, r *http.Request) (Caller, error) {
 	if name, password, ok := r.BasicAuth(); ok {
-		ctx, cancel := context.WithTimeout(r.Context(), loginTime)
+		wait := loginTime
+		if r.URL.Path == atollv1connect.ClusterServiceGetStatusProcedure || r.URL.Path == atollv1connect.ClusterServiceDiagnoseProcedure {
+			wait = in.loginWait()
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), wait)
 		defer cancel()
 		return o.Backend.Login(ctx, name, password)
 	}

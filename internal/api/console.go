@@ -33,12 +33,15 @@ const (
 	codeLife      = 10 * time.Minute
 	maxSessions   = 1000 // codes and sessions; the oldest go first
 	lookAgain     = 10 * time.Second
+	lookTime      = 2 * time.Second // A session waits this long for the catalog, then goes on without it.
 )
 
 // sessions are the browsers that are logged in at this server. Its restart ends them.
 type sessions struct {
 	rights Rights
 	now    func() time.Time
+	// healthy is Backend.Healthy.
+	healthy func() error
 
 	mu   sync.Mutex
 	code map[string]session // A code has only an end and an issuer.
@@ -53,10 +56,12 @@ type session struct {
 	known time.Time // when the user was last looked up
 	// issuer is the grant of the administrator who asked for the code. The session ends with it.
 	issuer *Grant
+	// unmarked is set while the session has only begun by a code, and the catalog has not given its mark.
+	unmarked bool
 }
 
-func newSessions(r Rights) *sessions {
-	return &sessions{rights: r, now: time.Now, code: map[string]session{}, open: map[string]session{}}
+func newSessions(r Rights, healthy func() error) *sessions {
+	return &sessions{rights: r, healthy: healthy, now: time.Now, code: map[string]session{}, open: map[string]session{}}
 }
 
 // newCode makes a code for root.
@@ -93,7 +98,13 @@ func (s *sessions) useCode(ctx context.Context, code string) (string, session, e
 	if !ok || x.end.Before(s.now()) || x.issuer.ended() {
 		return "", session{}, WithHint(fmt.Errorf("this URL was already used or has expired: %w", atoll.ErrDenied), `"atoll console" prints a new one`)
 	}
-	return s.begin(ctx, "root", x.issuer)
+	look, cancel := context.WithTimeout(ctx, lookTime)
+	defer cancel()
+	token, opened, err := s.begin(look, "root", x.issuer)
+	if undecided(err) { // The code is proof enough, and the console is needed most without a quorum.
+		return s.add(session{who: Caller{Name: "root", Root: true}, issuer: x.issuer, unmarked: true})
+	}
+	return token, opened, err
 }
 
 // begin opens a session of a user who has proven to be that.
@@ -102,7 +113,12 @@ func (s *sessions) begin(ctx context.Context, name string, issuer *Grant) (strin
 	if err != nil {
 		return "", session{}, err
 	}
-	x := session{who: who, mark: mark, end: s.now().Add(sessionLife), known: s.now(), issuer: issuer}
+	return s.add(session{who: who, mark: mark, issuer: issuer})
+}
+
+// add starts the life of a session, and returns its token.
+func (s *sessions) add(x session) (string, session, error) {
+	x.end, x.known = s.now().Add(sessionLife), s.now()
 	token := sessionPrefix + rand.Text()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,7 +136,8 @@ func (s *sessions) end(token string) {
 var errSession = errors.New("this console session has ended; log in again")
 
 // caller tells whose session a token is of. What the user may do is looked up again
-// now and then: a removed user is out, and so is one with a new password.
+// now and then: a removed user is out, and so is one with a new password. While the catalog
+// does not answer, a session lasts as its grant does, like the user's other connections.
 func (s *sessions) caller(ctx context.Context, token string) (Caller, error) {
 	s.mu.Lock()
 	x, ok := s.open[token]
@@ -131,15 +148,19 @@ func (s *sessions) caller(ctx context.Context, token string) (Caller, error) {
 	if s.now().Sub(x.known) < lookAgain && !x.who.Grant.ended() {
 		return x.caller(), nil
 	}
-	who, mark, err := s.rights.Now(ctx, x.who.Name)
-	if err == nil && mark != x.mark || errors.Is(err, atoll.ErrNotExist) {
+	look, cancel := context.WithTimeout(ctx, lookTime)
+	defer cancel()
+	who, mark, err := s.rights.Now(look, x.who.Name)
+	if err == nil && mark != x.mark && !x.unmarked || errors.Is(err, atoll.ErrNotExist) {
 		s.end(token)
 		return Caller{}, errSession
 	}
-	if err != nil {
+	if err == nil {
+		x.who, x.mark, x.unmarked = who, mark, false
+	} else if !undecided(err) || ctx.Err() != nil || x.who.Grant.ended() {
 		return Caller{}, err
 	}
-	x.who, x.known = who, s.now()
+	x.known = s.now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.open[token]; ok {
@@ -183,7 +204,7 @@ func (s *sessions) serveLogin(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, http.StatusBadRequest, fmt.Errorf(`log in: want {"code": …} or {"user": …, "password": …}: %v: %w`, err, atoll.ErrInvalid))
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(r.Context(), s.loginWait())
 	defer cancel()
 	var token string
 	var x session
@@ -197,6 +218,8 @@ func (s *sessions) serveLogin(w http.ResponseWriter, r *http.Request) {
 		status := http.StatusServiceUnavailable
 		if errors.Is(err, atoll.ErrDenied) {
 			status = http.StatusForbidden
+		} else if undecided(err) {
+			err = s.explainLogin(err)
 		}
 		WriteError(w, status, err)
 		return

@@ -44,13 +44,23 @@ func (b *userBackend) Login(_ context.Context, name, password string) (Caller, e
 }
 
 func (b *userBackend) Now(_ context.Context, name string) (Caller, string, error) {
+	if b.away {
+		return Caller{}, "", fmt.Errorf("look up user %q: %w", name, atoll.ErrTimeout)
+	}
 	if name == "root" {
-		return Caller{Name: name, Root: true}, "", nil
+		return Caller{Name: name, Root: true}, "hash", nil
 	}
 	if b.password == "" {
 		return Caller{}, "", fmt.Errorf("user %q: %w", name, atoll.ErrNotExist)
 	}
 	return Caller{Name: name}, b.password, nil
+}
+
+func (b *userBackend) Healthy() error {
+	if b.away {
+		return fmt.Errorf("no quorum: %w", atoll.ErrUnavailable)
+	}
+	return nil
 }
 
 func (b *userBackend) Authorize(context.Context, Caller, any) error { return nil }
@@ -143,7 +153,8 @@ func TestConsole(t *testing.T) {
 		}
 	}
 	b.away = true // the catalog does not answer: that ends no session
-	if _, err := (Credential{User: "alice", Password: "right"}).try(tcp.URL); !errors.Is(err, atoll.ErrUnreachable) {
+	if _, err := (Credential{User: "alice", Password: "right"}).try(tcp.URL); !errors.Is(err, atoll.ErrUnreachable) ||
+		!strings.HasPrefix(err.Error(), "no quorum, so the login") || !strings.Contains(Hint(err), "atoll status") {
 		t.Errorf("log in while passwords cannot be looked up: %v", err)
 	}
 	b.away = false
@@ -176,7 +187,7 @@ func TestSessionsEnd(t *testing.T) {
 		"time":         func(_ *userBackend, now *time.Time) { *now = now.Add(sessionLife) },
 	} {
 		b, now := &userBackend{password: "right"}, time.Now()
-		s := newSessions(b)
+		s := newSessions(b, b.Healthy)
 		s.now = func() time.Time { return now }
 		token, _, err := s.begin(t.Context(), "alice", nil)
 		if err != nil {
@@ -197,11 +208,45 @@ func TestSessionsEnd(t *testing.T) {
 			t.Errorf("old code: %v", err)
 		}
 	}
-	s := newSessions(&userBackend{password: "right"})
+	s := newSessions(&userBackend{password: "right"}, nil)
 	for range maxSessions + 10 {
 		s.newCode(nil)
 	}
 	if len(s.code) != maxSessions {
 		t.Errorf("%d codes are kept", len(s.code))
+	}
+}
+
+// Without the catalog a session goes on and a code opens one, but a password opens none. Once the
+// catalog is back, its records count again.
+func TestSessionsWithoutQuorum(t *testing.T) {
+	b, now := &userBackend{password: "right"}, time.Now()
+	s := newSessions(b, b.Healthy)
+	s.now = func() time.Time { return now }
+	alice, _, err := s.begin(t.Context(), "alice", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.away = true
+	if _, _, err := s.begin(t.Context(), "alice", nil); !errors.Is(err, atoll.ErrTimeout) {
+		t.Errorf("a user's new session: %v", err)
+	}
+	code, _ := s.newCode(nil)
+	root, _, err := s.useCode(t.Context(), code)
+	if err != nil {
+		t.Fatal(err)
+	}
+	now = now.Add(lookAgain)
+	for token, admin := range map[string]bool{alice: false, root: true} {
+		if who, err := s.caller(t.Context(), token); err != nil || who.Root != admin {
+			t.Errorf("without a quorum: %+v, %v", who, err)
+		}
+	}
+	b.away, b.password, now = false, "new", now.Add(lookAgain)
+	if _, err := s.caller(t.Context(), alice); !errors.Is(err, errSession) {
+		t.Errorf("after a new password: %v", err)
+	}
+	if who, err := s.caller(t.Context(), root); err != nil || !who.Root {
+		t.Errorf("root with a quorum: %+v, %v", who, err)
 	}
 }

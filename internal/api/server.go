@@ -125,7 +125,7 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 	}
 	serveProfiles(mux)
 	private, public := http.NewServeMux(), http.NewServeMux()
-	in := newSessions(o.Backend)
+	in := newSessions(o.Backend, o.Backend.Healthy)
 	mux.HandleFunc("POST "+CodePath, in.serveCode)
 	private.Handle("/", identify(o, in, true, mux))
 	known := identify(o, in, false, http.NewCrossOriginProtection().Handler(mux))

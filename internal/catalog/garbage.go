@@ -86,6 +86,7 @@ type SpaceUse struct {
 	Reserved    int64 // Reserved is what is left of the nodes' reserves, and the unwritten part of open segments.
 	Reclaimable int64 // Reclaimable is deleted or overwritten data, which is freed on demand.
 	Free        int64 // Free is available to users now.
+	Other       int64 // Other is the part of Used that other files on the nodes' disks take.
 }
 
 // SpaceUse returns what the nodes and processes last reported.
@@ -95,6 +96,7 @@ func (st *State) SpaceUse() (u SpaceUse) {
 			kept := min(atoll.ReservesFor(r.Total).Users, r.Free)
 			u.Total, u.Used = u.Total+r.Total, u.Used+r.Total-r.Free
 			u.Reserved, u.Free = u.Reserved+kept, u.Free+r.Free-kept
+			u.Other += r.Other
 		}
 	}
 	for _, p := range st.Processes { // The processes report at different times.
@@ -102,5 +104,6 @@ func (st *State) SpaceUse() (u SpaceUse) {
 		dead := min(p.Space.Reclaimable, u.Used-open)
 		u.Used, u.Reserved, u.Reclaimable = u.Used-open-dead, u.Reserved+open, u.Reclaimable+dead
 	}
+	u.Other = max(0, min(u.Other, u.Used))
 	return u
 }

@@ -52,3 +52,11 @@ func cutText(text string) string {
 	}
 	return strings.ToValidUTF8(text[:maxProblemText], "") + "…"
 }
+
+// Operand writes a name as the last word of a command in a Fix, so that it is not taken for a flag.
+func Operand(name string) string {
+	if strings.HasPrefix(name, "-") {
+		return "-- " + name
+	}
+	return name
+}

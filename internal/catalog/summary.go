@@ -1,5 +1,7 @@
 package catalog
 
+import "github.com/atollstore/atoll/internal/atoll"
+
 // Summary is what a listing shows of a medium. A closed medium's head keeps it, so that
 // a listing opens nothing.
 type Summary struct {
@@ -7,4 +9,15 @@ type Summary struct {
 	Versions int    `json:"versions,omitempty"` // Only versions that users see are counted.
 	Last     uint64 `json:"last,omitempty"`     // Last is the number of NAME@last, or 0.
 	Release  uint64 `json:"release,omitempty"`  // Release is the number of NAME@release, or 0.
+	// Copysets hold the medium's own data. The list is nil if they are not known, and empty if it has none.
+	Copysets []CopysetUse `json:"copysets,omitzero"`
+}
+
+// MaxSummaryCopysets bounds Summary.Copysets. A medium on more copysets leaves them unknown.
+const MaxSummaryCopysets = 32
+
+// CopysetUse says that a medium has data on a copyset.
+type CopysetUse struct {
+	ID   atoll.CopysetID `json:"id"`
+	Data int             `json:"data,omitempty"` // Data is the number of data shards, or 0 for replicas.
 }

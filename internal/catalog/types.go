@@ -46,6 +46,8 @@ type Node struct {
 	// Remove has the leader remove a draining node once it is drained. Older servers drop the
 	// field, and the node then stays until an operator removes it.
 	Remove bool `json:"remove,omitempty"`
+	// Path is the directory that it was last served from. Older servers drop the field.
+	Path string `json:"path,omitempty"`
 
 	// From the node's report, which lives as long as its process's lease.
 	Up     bool       `json:"up"`
@@ -72,6 +74,9 @@ type NodeReport struct {
 	Stray    int64         `json:"stray,omitempty"`   // bytes of copies that are to go: their copysets do not have the node any more
 	Healing  *Healing      `json:"healing,omitempty"` // while it takes the place of members of copysets
 	Scrub    *Scrub        `json:"scrub,omitempty"`
+	// Other is Total less Free and the node's own files. Where nodes share a file system, only their sum
+	// has a meaning, and one may be negative.
+	Other int64 `json:"other,omitempty"`
 }
 
 // Scrub is how far a node is with verifying its copies in turn.

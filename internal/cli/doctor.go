@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,6 +17,9 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 )
+
+// doctorWait bounds each of the doctor's calls.
+const doctorWait = 20 * time.Second
 
 func (a *App) doctorCommand() *cobra.Command {
 	var dir string
@@ -36,7 +40,7 @@ func (a *App) doctorCommand() *cobra.Command {
 					return err
 				}
 			} else {
-				a.printFindings(findings)
+				a.printFindings(findings, a.statusFor(cmd.Context(), server))
 			}
 			for _, f := range findings {
 				if f.Level == "fail" {
@@ -50,13 +54,44 @@ func (a *App) doctorCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *App) printFindings(findings []*atollv1.Finding) {
-	marks := map[string]string{"ok": "✓", "warn": "!", "fail": "✗"}
+// statusFor returns the status if some findings are problems of the cluster, and the server arranges them by cause.
+func (a *App) statusFor(ctx context.Context, findings []*atollv1.Finding) *atollv1.GetStatusResponse {
+	if !slices.ContainsFunc(findings, func(f *atollv1.Finding) bool { return f.Code != "" }) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, doctorWait)
+	defer cancel()
+	c, err := a.Dial()
+	if err != nil {
+		return nil // The findings are printed as they are.
+	}
+	defer c.Close()
+	if s, err := c.Cluster.GetStatus(ctx, &atollv1.GetStatusRequest{}); err == nil && len(s.Causes) > 0 {
+		return s
+	}
+	return nil
+}
+
+// printFindings prints the causes in status, which may be nil, in the place of the findings that they cover.
+func (a *App) printFindings(findings []*atollv1.Finding, status *atollv1.GetStatusResponse) {
+	marks := map[string]string{"ok": "✓ ", "warn": "! ", "fail": "✗ "}
+	causes := status.GetCauses()
 	for _, f := range findings {
-		a.Wrapped(marks[f.Level]+" ", f.What)
-		if f.Fix != "" && f.Level != "ok" {
-			a.Wrapped("    → ", f.Fix)
+		if !slices.ContainsFunc(status.GetProblems(), func(p *atollv1.Problem) bool { return p.Code == f.Code }) {
+			if a.Wrapped(marks[f.Level], f.What); f.Fix != "" && f.Level != "ok" {
+				a.Wrapped("    → ", f.Fix)
+			}
+			continue
 		}
+		for _, cause := range causes {
+			fails := func(f *atollv1.Finding) bool { return f.Code == cause.Code && f.Level == "fail" }
+			if cause.Severity == "critical" || slices.ContainsFunc(findings, fails) {
+				a.printCause(marks["fail"], cause)
+			} else {
+				a.printCause(marks["warn"], cause)
+			}
+		}
+		causes = nil
 	}
 }
 
@@ -69,7 +104,7 @@ func (a *App) serverFindings(ctx context.Context) []*atollv1.Finding {
 // askServer returns the server's findings, or one that says why there are none, and whether
 // a server is there.
 func (a *App) askServer(ctx context.Context) (findings []*atollv1.Finding, there bool) {
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, doctorWait)
 	defer cancel()
 	c, err := a.Dial()
 	if err == nil {

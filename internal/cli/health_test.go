@@ -42,3 +42,43 @@ func TestStatusWithoutQuorum(t *testing.T) {
 		t.Errorf("exit code %d:\n%s", code, out)
 	}
 }
+
+// degradedServer has lost one of three servers.
+type degradedServer struct{ fakeServer }
+
+func (*degradedServer) Status(context.Context) (*atollv1.GetStatusResponse, error) {
+	effects := []*atollv1.Problem{{Code: "node-down", Text: "node 3 is down"}, {Code: "controller-down", Text: "its controller is down"}}
+	return &atollv1.GetStatusResponse{
+		Health: "degraded", Problems: effects, Causes: []*atollv1.Problem{{Code: "server-down", Text: "server h3 is down", Fix: "start it", Consequences: effects}},
+		Durability: "nothing is lost", Availability: "all media work", NodesUp: 2, NodesTotal: 3, DefaultReplicas: 3,
+		RawTotalBytes: 60 << 30, RawUsedBytes: 30 << 30, RawOtherBytes: 29 << 30, UsableTotalBytes: 20 << 30, UsableFreeBytes: 10 << 30,
+		Classes: []*atollv1.ClassSpace{{Name: "hdd"}, {Name: "ssd", NodesUp: 1, NodesTotal: 2, UsableFreeBytes: 1 << 30}},
+	}, nil
+}
+
+func (*degradedServer) Diagnose(context.Context) ([]*atollv1.Finding, error) {
+	return []*atollv1.Finding{
+		{Level: "warn", Code: "node-down", What: "node 3 is down"}, {Level: "warn", Code: "controller-down", What: "its controller is down"}, {Level: "ok", What: "a disk is fast"},
+	}, nil
+}
+
+// Status and doctor print a cause once, with its consequences beneath it, and lists mark the media that it affects.
+func TestCausesInCommands(t *testing.T) {
+	media := twoVolumes()
+	media[0].Health, media[1].Health = "healthy", "degraded"
+	serveFake(t, &degradedServer{fakeServer{volumes: media}})
+	const cause = " server h3 is down\n    · node 3 is down\n    · its controller is down\n    → start it\n"
+	for args, texts := range map[string][]string{
+		"status": {"  -" + cause + "data       nothing is lost\nservice    all media work\n",
+			"15 GiB free of 30 GiB at 2 of 3 replicas", "1 GiB used by media, 29 GiB by other files", "class      ssd: 1 GiB usable"},
+		"doctor":    {"\n!" + cause + "✓ a disk is fast\n"},
+		"volume ls": {" HEALTH\n", " healthy\n", " degraded\n"},
+	} {
+		_, out, _ := run(t, strings.Fields(args)...)
+		for _, text := range texts {
+			if strings.Count(out, text) != 1 {
+				t.Errorf("%s does not print %q once:\n%s", args, text, out)
+			}
+		}
+	}
+}

@@ -58,13 +58,27 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	}
 	fmt.Fprintf(a.Out, "%s   %s%s, %s\n", strings.ToUpper(s.Health), count(int(s.NodesTotal), "node"), down, media)
 	a.printProblems(s)
-	a.Wrapped("usable     ", fmt.Sprintf("%s free of %s%s", a.Size(s.UsableFreeBytes), a.Size(s.UsableTotalBytes), copiesOf(s)))
+	if s.Durability != "" { // An older server sends neither.
+		a.Wrapped("data       ", s.Durability)
+		a.Wrapped("service    ", s.Availability)
+	}
+	a.Wrapped("usable     ", a.usableText(s))
 	if taken := s.RawUsedBytes + s.RawReservedBytes + s.RawReclaimableBytes; taken > 0 {
 		fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.Size(s.RawTotalBytes-taken), a.Size(s.RawTotalBytes))
-		fmt.Fprintf(a.Out, "           %s used, including other files on the same disks\n", a.Size(s.RawUsedBytes))
+		if s.Durability != "" {
+			fmt.Fprintf(a.Out, "           %s used by media, %s by other files\n", a.Size(s.RawUsedBytes-s.RawOtherBytes), a.Size(s.RawOtherBytes))
+		} else {
+			fmt.Fprintf(a.Out, "           %s used, including other files on the same disks\n", a.Size(s.RawUsedBytes))
+		}
 		fmt.Fprintf(a.Out, "           %s reserved, %s reclaimable\n", a.Size(s.RawReservedBytes), a.Size(s.RawReclaimableBytes))
 	} else { // an older server does not tell these apart
 		fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.Size(s.RawFreeBytes), a.Size(s.RawTotalBytes))
+	}
+	for _, c := range s.Classes {
+		if len(s.Classes) > 1 { // The only class would repeat the lines above.
+			a.Wrapped("class      ", fmt.Sprintf("%s: %s usable, %s free of %s raw, %d of %s up",
+				c.Name, a.Size(c.UsableFreeBytes), a.Size(c.RawFreeBytes), a.Size(c.RawTotalBytes), c.NodesUp, count(int(c.NodesTotal), "node")))
+		}
 	}
 	if r := s.Repair; r != nil {
 		a.Wrapped("repair     ", a.repairText(r))
@@ -81,6 +95,11 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	a.printUnprotected("           ", s.Unprotected)
 	for _, k := range s.Kept {
 		fmt.Fprintf(a.Out, "kept       %s\n", a.keptLine(k))
+	}
+	if running := fmt.Sprintf("%d of %d running", len(s.Processes), s.ServersTotal); s.ServersTotal > 1 && s.Stale {
+		a.Wrapped("servers    ", running+" before the quorum was lost")
+	} else if s.ServersTotal > 1 {
+		a.Wrapped("servers    ", running)
 	}
 	for _, p := range s.Processes {
 		mark := ""
@@ -107,7 +126,7 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	}
 }
 
-// printProblems prints each problem with its fix.
+// printProblems prints each cause with its consequences and its fix.
 func (a *App) printProblems(s *atollv1.GetStatusResponse) {
 	if len(s.Problems) == 0 { // an older server sends only the texts
 		for _, r := range s.Reasons {
@@ -117,15 +136,29 @@ func (a *App) printProblems(s *atollv1.GetStatusResponse) {
 			a.Wrapped("  note: ", n)
 		}
 	}
-	for _, p := range s.Problems {
+	causes := s.Causes
+	if len(causes) == 0 { // An older server sends only the list.
+		causes = s.Problems
+	}
+	for _, p := range causes {
 		if p.Severity == "note" {
-			a.Wrapped("  note: ", p.Text)
+			a.printCause("  note: ", p)
 		} else {
-			a.Wrapped("  - ", p.Text)
+			a.printCause("  - ", p)
 		}
-		if p.Fix != "" {
-			a.Wrapped("    → ", p.Fix)
+	}
+}
+
+// printCause prints a problem after a mark, then what follows from it, then its fix.
+func (a *App) printCause(mark string, cause *atollv1.Problem) {
+	a.Wrapped(mark, cause.Text)
+	for _, p := range cause.Consequences {
+		if a.Wrapped("    · ", p.Text); p.Fix != "" {
+			a.Wrapped("      → ", p.Fix)
 		}
+	}
+	if cause.Fix != "" {
+		a.Wrapped("    → ", cause.Fix)
 	}
 }
 
@@ -148,7 +181,10 @@ func (a *App) scrubText(r *atollv1.Scrub) string {
 func (a *App) repairText(r *atollv1.Repair) string {
 	var parts []string
 	if r.Moves > 0 {
-		text := fmt.Sprintf("%s of copysets being replaced", count(int(r.Moves), "member"))
+		text := "moving data between nodes"
+		if r.Lost > 0 {
+			text = "rebuilding lost replicas"
+		}
 		if r.Bytes > 0 {
 			text += ", " + a.Size(r.Bytes) + " to copy"
 		}
@@ -158,9 +194,22 @@ func (a *App) repairText(r *atollv1.Repair) string {
 		parts = append(parts, text)
 	}
 	if r.Stuck > 0 {
-		parts = append(parts, fmt.Sprintf("%s with no node available for another replica; add a node", count(int(r.Stuck), "copyset")))
+		parts = append(parts, "some replicas wait for a node that can take them: bring one back, or add one")
 	}
 	return strings.Join(parts, "; ")
+}
+
+// usableText tells the space for new data. While fewer nodes are up than a medium has replicas, new data
+// gets one replica less, or none.
+func (a *App) usableText(s *atollv1.GetStatusResponse) string {
+	up, wanted := int64(s.NodesUp), int64(s.DefaultReplicas)
+	switch {
+	case up >= wanted:
+		return fmt.Sprintf("%s free of %s%s", a.Size(s.UsableFreeBytes), a.Size(s.UsableTotalBytes), copiesOf(s))
+	case up == 0 || up < wanted-1:
+		return fmt.Sprintf("none at %s, with %s up", count(int(wanted), "replica"), count(int(up), "node"))
+	}
+	return fmt.Sprintf("%s free of %s at %d of %d replicas, with %s up", a.Size(s.UsableFreeBytes*wanted/up), a.Size(s.RawTotalBytes/up), up, wanted, count(int(up), "node"))
 }
 
 // copiesOf tells how many copies the usable space is reckoned with.
@@ -255,10 +304,14 @@ func (a *App) printNodes(nodes []*atollv1.Node) {
 func (a *App) movesText(n *atollv1.Node) string {
 	var parts []string
 	if n.Leaving > 0 || n.State == "draining" {
-		parts = append(parts, fmt.Sprintf("leaves %s", count(int(n.Copysets), "copyset")))
+		text := "being replaced"
+		if n.Copysets == 0 {
+			text = "drained"
+		}
+		parts = append(parts, text)
 	}
 	if n.Joining > 0 {
-		text := fmt.Sprintf("joins %d", n.Joining)
+		text := "receiving"
 		if n.CopyBytes > 0 {
 			text += ", " + a.Size(n.CopyBytes) + " to copy"
 		}

@@ -127,6 +127,9 @@ func (a *App) printTree(path string, recursive bool, all []*atollv1.Entry) {
 		if e.InUse {
 			use = "open"
 		}
+		if unhealthy(e.Health) {
+			use = e.Health
+		}
 		if e.Incomplete {
 			use = "incomplete"
 		}

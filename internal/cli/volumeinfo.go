@@ -87,7 +87,7 @@ func (a *App) printVolumes(all []*atollv1.Volume, long bool, kept []*atollv1.Kep
 	if long {
 		headers = []string{"NAME", ">SIZE", ">USED", ">VERSIONS", ">COPIES", "OWNER", "SCHEDULE", "PARENT"}
 	}
-	a.Table(headers, rows)
+	a.Table(withHealth(headers, rows, all))
 	if len(rows) == 0 {
 		a.Hint("no volumes yet; create one with: atoll volume create disk1 10G")
 	}

@@ -104,7 +104,7 @@ func (h *judge) spread(p *placer) {
 	}
 	if near > 0 {
 		h.add(degraded, "replicas-not-spread", `they are moved apart automatically while all nodes are up and have free space; "atoll node ls" shows the progress`,
-			"%d %s replicas on one host or rack that belong on different ones", near, plural(near, "copyset has", "copysets have"))
+			"some data has replicas on one host or rack that belong on different ones")
 	}
 }
 

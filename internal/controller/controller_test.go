@@ -371,12 +371,12 @@ func TestHealth(t *testing.T) {
 			for id := range s.Nodes {
 				change(s, id, func(n *catalog.Node) { n.Report.Full = true })
 			}
-		}, Critical, "no storage node accepts writes; nodes [1 2 3] are full"},
+		}, Critical, "no storage node accepts writes; nodes 1 (h), 2 (h) and 3 (h) are full"},
 		{func(s *catalog.State) {
 			for id := range s.Nodes {
 				change(s, id, func(n *catalog.Node) { n.Up = false })
 			}
-		}, Critical, "no storage node accepts writes; 1 copyset has no node that is up: data stored only there cannot be read; nodes [1 2 3] are down"},
+		}, Critical, "no storage node accepts writes; data that is stored only on the missing nodes cannot be read; nodes 1 (h), 2 (h) and 3 (h) are down"},
 		{func(s *catalog.State) { clear(s.Nodes); clear(s.Copysets) }, Critical, "no storage nodes are active"},
 	} {
 		st := base()

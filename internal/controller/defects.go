@@ -31,7 +31,7 @@ func (h *judge) defects() {
 			h.problems = append(h.problems, last)
 		}
 		if more := n - namedDefects; more > 0 {
-			h.add(last.Severity, string(code), `"atoll check" goes through all media`, "%d more %s the problem %s", more, plural(more, "medium has", "media have"), code)
+			h.add(last.Severity, string(code), `"atoll check" goes through all media`, "%d more %s %s", more, plural(more, "medium", "media"), Affliction(string(code), more))
 		}
 		keys = keys[n:]
 	}
@@ -51,7 +51,7 @@ func DefectsOf(st *catalog.State, id atoll.MediumID) (out []catalog.Problem) {
 // defectProblem describes a defect as a problem, with its severity and fix.
 func defectProblem(code catalog.DefectCode, d catalog.Defect) catalog.Problem {
 	p := catalog.Problem{Code: string(code), Severity: degraded, Object: d.Name, Private: true}
-	name, verify := fmt.Sprintf("%q", d.Name), fmt.Sprintf(`"atoll verify %s"`, d.Name)
+	name, verify := fmt.Sprintf("%q", d.Name), fmt.Sprintf(`"atoll verify %s"`, catalog.Operand(d.Name))
 	if d.Removed {
 		p.Object, name, verify = d.Name+" (removed)", "the removed medium "+name, `"atoll verify"`
 	}
@@ -68,7 +68,7 @@ func defectProblem(code catalog.DefectCode, d catalog.Defect) catalog.Problem {
 		p.Severity, p.Text = critical, name+" cannot be opened: too few replicas can confirm its last writes"
 		p.Fix = `start the servers of the missing nodes ("atoll node ls")`
 		if d.Forcible && !d.Removed {
-			p.Fix += fmt.Sprintf(`; if none can come back: "atoll volume recover %s"`, d.Name)
+			p.Fix += fmt.Sprintf(`; if none can come back: "atoll volume recover %s"`, catalog.Operand(d.Name))
 		}
 	case catalog.DefectIncomplete:
 		p.Text, p.Fix = name+" has data with fewer replicas than wanted", fixWait
@@ -79,4 +79,32 @@ func defectProblem(code catalog.DefectCode, d catalog.Defect) catalog.Problem {
 		p.Text += ": " + d.Detail
 	}
 	return p
+}
+
+// Affliction says what a problem's code means for n media, as the predicate of a sentence that does not name them.
+func Affliction(code string, n int) string {
+	has := plural(n, "has ", "have ")
+	switch code {
+	case string(catalog.DefectDamaged):
+		return has + "damage that no replica could repair"
+	case string(catalog.DefectInconsistent):
+		return "failed a check"
+	case string(catalog.DefectRepaired):
+		return has + "been repaired"
+	case string(catalog.DefectInDoubt), "key-missing":
+		return "cannot be opened"
+	case string(catalog.DefectIncomplete):
+		return has + "data with fewer replicas than wanted"
+	case "medium-failed":
+		return "cannot be used"
+	case "medium-stalled":
+		return "cannot be written"
+	case "repair-stalled":
+		return "cannot be copied, which holds up a repair or drain"
+	case "copy-overdue", "copy-failed":
+		return has + "no recent copy at a remote"
+	case "copy-damaged", "verify-failed":
+		return has + "a copy at a remote that failed its verification"
+	}
+	return has + "a problem (" + code + ")"
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -32,9 +31,9 @@ type Summary struct {
 
 // Health judges the cluster by its state: what nodes and servers report, who is missing,
 // and the defects found in media. It is a pure function, and the one source of status,
-// doctor, /healthz, events and metrics.
-func Health(st *catalog.State) Summary {
-	h := &judge{st: st}
+// doctor, /healthz, events and metrics. own are problems that the state does not have yet.
+func Health(st *catalog.State, own ...catalog.Problem) Summary {
+	h := &judge{st: st, problems: slices.Clone(own)}
 	if st.Restored != nil {
 		h.add(critical, "restoring", `start the servers of all nodes ("atoll node ls")`,
 			"the metadata was restored from a backup and is being reconciled with the nodes; media open once all nodes are up")
@@ -57,7 +56,9 @@ func Health(st *catalog.State) Summary {
 	for _, id := range slices.SortedFunc(maps.Keys(st.Processes), byID) {
 		h.problems = append(h.problems, st.Processes[id].Problems...)
 	}
-	return Summarize(h.problems)
+	return Summarize(slices.DeleteFunc(h.problems, func(p catalog.Problem) bool { // The leader takes seconds to withdraw these.
+		return isServerDown(p) && anyProcess(st, func(q catalog.Process) bool { return q.Member == p.Object })
+	}))
 }
 
 // Summarize sorts problems, the worst first, and grades them. Of those with the same code
@@ -120,6 +121,8 @@ const (
 	fixWait  = `repair is automatic while there are nodes with free space; "atoll node ls" shows its progress`
 )
 
+const textShort = "some data has fewer replicas than wanted"
+
 // judge holds one run of Health.
 type judge struct {
 	st       *catalog.State
@@ -166,14 +169,14 @@ func (h *judge) nodes() {
 	}
 	if len(tight) > 0 {
 		h.add(note, "space-low", fixSpace, "%s more than %.0f %% full: writes of new data will soon fail",
-			plural(len(tight), fmt.Sprintf("node %v is", tight[0]), fmt.Sprintf("nodes %v are", tight)), 100*tightUse)
+			nodeNames(h.st, tight...)+plural(len(tight), " is", " are"), 100*tightUse)
 	}
-	h.group(down, "node-down", "is down", "are down", `start its server and mount its disk; if it is lost: "atoll node remove NODE"`)
-	h.group(silent, "node-silent", "does not answer", "do not answer", `check the disk and the kernel's log, then restart its server; if the disk is bad: "atoll node remove NODE"`)
-	h.group(readOnly, "node-read-only", "is read-only after an I/O error", "are read-only after I/O errors", `mount a new disk, and on its server: "atoll node replace NODE DIR"`)
-	h.group(full, "node-full", "is full", "are full", fixSpace)
-	h.group(draining, "node-draining", "is draining", "are draining", `"atoll node remove NODE" when it is empty, or "atoll node undrain NODE"`)
-	h.group(damaged, "scrub-damage", "has damaged replicas that could not be repaired yet", "have damaged replicas that could not be repaired yet", `"atoll verify" repairs what it can and names the media that are affected`)
+	h.group(down, nodeDown)
+	h.group(silent, nodeSilent)
+	h.group(readOnly, nodeReadOnly)
+	h.group(full, nodeFull)
+	h.group(draining, nodeDraining)
+	h.group(damaged, nodeDamaged)
 	fix := fixNodes
 	if len(full) > 0 {
 		fix = fixSpace
@@ -198,11 +201,7 @@ func (h *judge) writers(active, writable int, fix string) {
 			break
 		}
 	}
-	want := 0
-	for n := range h.st.Copies {
-		want = max(want, n)
-	}
-	switch {
+	switch want := mostReplicas(h.st); {
 	case writable < want-1: // a writer goes on with one replica less, not with two
 		h.add(critical, "no-writes", fix, "%s: media with %d replicas cannot be written", take, want)
 	case writable < want:
@@ -210,16 +209,18 @@ func (h *judge) writers(active, writable int, fix string) {
 	}
 }
 
-// group adds a problem that names the nodes. NODE in fix stands for the first of them.
-func (h *judge) group(ids []atoll.NodeID, code, one, many, fix string) {
-	if len(ids) == 0 {
-		return
+// mostReplicas returns the largest number of replicas that a medium wants, 0 without media.
+func mostReplicas(st *catalog.State) (most int) {
+	for n := range st.Copies {
+		most = max(most, n)
 	}
-	fix = strings.ReplaceAll(fix, "NODE", ids[0].String())
-	if len(ids) == 1 {
-		h.add(degraded, code, fix, "node %v (%s) %s", ids[0], h.st.Nodes[ids[0]].Host, one)
-	} else {
-		h.add(degraded, code, fix, "nodes %v %s", ids, many)
+	return most
+}
+
+// group adds one problem for the nodes that have a fault, if there are any.
+func (h *judge) group(ids []atoll.NodeID, f nodeFault) {
+	if len(ids) > 0 {
+		h.problems = append(h.problems, nodeProblem(h.st, f, ids...))
 	}
 }
 
@@ -229,8 +230,8 @@ func (h *judge) slow() {
 	for _, id := range slow {
 		n := h.st.Nodes[id]
 		h.add(note, "node-slow", fmt.Sprintf(`check its disk; to stop using it: "atoll node drain %v"`, id),
-			"node %v (%s) takes %v for a small request, others %v: new segments go elsewhere",
-			id, n.Host, n.Report.Latency.Round(100*time.Microsecond), usual.Round(100*time.Microsecond)).Object = "node " + id.String()
+			"%s takes %v for a small request, others %v: new segments go elsewhere",
+			nodeNames(h.st, id), n.Report.Latency.Round(100*time.Microsecond), usual.Round(100*time.Microsecond)).Object = "node " + id.String()
 	}
 }
 
@@ -252,7 +253,7 @@ func (h *judge) moves() {
 		}
 	}
 	if short > 0 {
-		h.add(degraded, "replicas-missing", fixWait, "%d %s fewer replicas than wanted", short, plural(short, "copyset has", "copysets have"))
+		h.add(degraded, "replicas-missing", fixWait, textShort)
 	}
 }
 
@@ -268,12 +269,10 @@ func (h *judge) copysets() {
 	}
 	const fix = `start the servers of the nodes that "atoll node ls" shows as down, and mount their disks`
 	if torn > 0 {
-		h.add(critical, "shards-unreadable", fix, "%d %s too few nodes up for erasure-coded data to be read",
-			torn, plural(torn, "copyset has", "copysets have"))
+		h.add(critical, "shards-unreadable", fix, "erasure-coded data with too many shards on the missing nodes cannot be read")
 	}
 	if dark > 0 {
-		h.add(critical, "data-unreadable", fix, "%d %s no node that is up: data stored only there cannot be read",
-			dark, plural(dark, "copyset has", "copysets have"))
+		h.add(critical, "data-unreadable", fix, "data that is stored only on the missing nodes cannot be read")
 	}
 }
 

@@ -83,10 +83,10 @@ func TestProblemsBeginAndEndInEvents(t *testing.T) {
 	has := func(events []catalog.Event, text string) bool {
 		return slices.ContainsFunc(events, func(e catalog.Event) bool { return strings.HasPrefix(e.Text, text) })
 	}
-	if got := Events(well, ill); !has(got, "1 copyset has fewer replicas than wanted; fix: ") {
+	if got := Events(well, ill); !has(got, "some data has fewer replicas than wanted; fix: ") {
 		t.Errorf("begin: %v", got)
 	}
-	if got := Events(ill, well); !has(got, "resolved: 1 copyset has fewer") {
+	if got := Events(ill, well); !has(got, "resolved: some data has fewer") {
 		t.Errorf("end: %v", got)
 	}
 }

@@ -30,7 +30,6 @@ func JudgeAbsence(st *catalog.State, host string, voters []string) (a Absence) {
 	if len(voters) > 0 && votes <= len(voters)/2 {
 		a.Obstacles = append(a.Obstacles, fmt.Sprintf("%d of %d controllers would run, which is no quorum", votes, len(voters)))
 	}
-	isGateway := func(p catalog.Process) bool { return slices.Contains(p.Roles, gatewayRole) }
 	if anyProcess(st, isGateway) && !anyProcess(rest, isGateway) {
 		a.Obstacles = append(a.Obstacles, "no gateway would be left to serve the media")
 	}

@@ -83,7 +83,7 @@ func mayLeave(st *catalog.State, ids []atoll.NodeID) error {
 	}
 	for _, set := range st.Copysets {
 		if slices.ContainsFunc(set.Nodes, leaves) && len(set.Nodes) > others {
-			return fmt.Errorf("there are copysets of %d nodes, and only %d other nodes accept data; add a node first: %w",
+			return fmt.Errorf("data is spread over %d nodes at a time, and only %d other nodes accept data; add a node first: %w",
 				len(set.Nodes), others, atoll.ErrUnavailable)
 		}
 	}
@@ -117,9 +117,9 @@ func MayRemove(st *catalog.State, id atoll.NodeID) error {
 	case in == 0:
 		return nil
 	case !gone(n):
-		return fmt.Errorf("remove node %v: it is a member of %d copysets; drain it first: %w", id, in, atoll.ErrBusy)
+		return fmt.Errorf("remove node %v: it may still hold data; drain it first: %w", id, atoll.ErrBusy)
 	case alone > 0:
-		return fmt.Errorf("remove node %v: %d copysets have too few other readable nodes, so their data would be lost: %w", id, alone, atoll.ErrUnavailable)
+		return fmt.Errorf("remove node %v: too few other nodes with its data can be read, so that data would be lost: %w", id, atoll.ErrUnavailable)
 	}
 	return nil
 }

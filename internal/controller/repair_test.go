@@ -451,7 +451,7 @@ func TestTightIsTold(t *testing.T) {
 		t.Errorf("half full: %v", h)
 	}
 	change(st, 2, func(n *catalog.Node) { n.Report.Free = 140 })
-	if h := Health(st); h.Grade != Healthy || len(h.Notes) != 1 || !strings.Contains(h.Notes[0], "node 2 is more than 85 % full") {
+	if h := Health(st); h.Grade != Healthy || len(h.Notes) != 1 || !strings.Contains(h.Notes[0], "node 2 (h2) is more than 85 % full") {
 		t.Errorf("nearly full: %v", h)
 	}
 }

@@ -1,6 +1,10 @@
 package controller
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/catalog"
+)
 
 // stalls names the copies that keep failing, each of which holds up a repair or a drain.
 func (h *judge) stalls() {
@@ -14,7 +18,7 @@ func (h *judge) stalls() {
 		if s.Damaged {
 			cause = "no node that is up has an intact replica of some of its data"
 			fix = fmt.Sprintf(`bring back nodes that are down; if none is, "atoll verify %s" shows the damage: `+
-				`save what is readable, then delete the medium and purge it from the trash`, s.Medium)
+				`save what is readable, then delete the medium and purge it from the trash`, catalog.Operand(s.Medium))
 		}
 		p := h.add(degraded, "repair-stalled", fix, "a repair or drain cannot finish, because node %v cannot copy %q: %s", id, s.Medium, cause)
 		if s.Segments > 1 {

@@ -237,7 +237,7 @@ func (d *Set) serve(ctx context.Context, k *Disk, format bool) (err error) {
 func (d *Set) registerOne(ctx context.Context, k *Disk) (err error) {
 	sess := d.session()
 	k.Record, err = d.cat.RegisterNode(ctx, sess, catalog.Node{
-		ID: k.id.Node, Disk: k.id.Disk, Incarnation: k.id.Incarnation, Addr: d.opts.Addr,
+		ID: k.id.Node, Disk: k.id.Disk, Incarnation: k.id.Incarnation, Addr: d.opts.Addr, Path: k.Path,
 		Member: d.dataDir.ID(), Host: sess.Process().Host, Rack: d.opts.Rack, State: catalog.NodeActive,
 	})
 	return err
@@ -373,6 +373,7 @@ func (d *Set) reportOne(ctx context.Context, k *Disk) error {
 		Total: st.Total / n, Free: st.Free / n, Segments: st.Segments, Open: st.Open, ReadOnly: st.ReadOnly, Full: st.Full,
 		Errors: st.Errors, P99: st.AppendP99, At: time.Now().UTC(),
 	}
+	r.Other = r.Total - r.Free - k.Node.Held()
 	r.Latency, r.Load = d.pace(k, r.At)
 	if h := d.healer(); h != nil {
 		h.Report(k.Record.ID, &r)

@@ -59,7 +59,7 @@ func (s *Monitor) checkOpenMedia(context.Context) {
 		if err := o.Slot().Err(); err != nil && !errors.Is(err, atoll.ErrClosed) {
 			found = append(found, catalog.Problem{
 				Code: "medium-failed", Severity: catalog.SeverityCritical, Object: o.Name(), Private: true, Text: fmt.Sprintf("%q cannot be used: %v", o.Name(), err),
-				Fix: fmt.Sprintf(`it is reopened automatically; fix the other problems first, then "atoll verify %s"`, o.Name()),
+				Fix: fmt.Sprintf(`it is reopened automatically; fix the other problems first, then "atoll verify %s"`, catalog.Operand(o.Name())),
 			})
 		}
 	}

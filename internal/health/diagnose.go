@@ -199,6 +199,7 @@ func judgeControllers(list []*atollv1.Controller, servers int) []*atollv1.Findin
 	f := &atollv1.Finding{Level: "ok", What: fmt.Sprintf("%d of %d controllers are up", up, voters)}
 	switch {
 	case up < voters:
+		f.Code = "controller-down"
 		f.Level, f.Fix = "warn", "start it; if it is lost: \"atoll controller replace OLD NEW\""
 	case voters == 1 && servers >= 3:
 		f.Level, f.Fix = "warn", "add two more to tolerate the loss of one: \"atoll controller add SERVER\""

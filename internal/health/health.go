@@ -134,6 +134,12 @@ func (s *Monitor) Start(ctx context.Context) (stop func() error) {
 
 // Health returns the health of the cluster as this server sees it. It does not block.
 func (s *Monitor) Health() controller.Summary {
+	_, h := s.Judge()
+	return h
+}
+
+// Judge is Health, and also returns the state that it has judged.
+func (s *Monitor) Judge() (*catalog.State, controller.Summary) {
 	st, me := *s.cat.State(), s.session().ID()
 	if p, is := st.Processes[me]; is && len(p.Problems) > 0 { // The recorded problems may be out of date.
 		p.Problems = nil
@@ -141,7 +147,7 @@ func (s *Monitor) Health() controller.Summary {
 		st.Processes[me] = p
 	}
 	st.Defects = s.knownDefects(&st)
-	return controller.Summarize(slices.Concat(s.sessionProblems(), s.ownProblems(), controller.Health(&st).Problems))
+	return &st, controller.Health(&st, slices.Concat(s.sessionProblems(), s.ownProblems())...)
 }
 
 // ownProblems lists what this server has to publish, the worst first.
@@ -182,9 +188,29 @@ func (s *Monitor) NoQuorum() catalog.Problem {
 		p.Text = "no quorum: this server is running but its etcd does not respond, so it serves no media"
 		p.Fix = `bring a majority of etcd's members back; "etcdctl endpoint health --cluster" shows them`
 	} else if known := s.membership.KnownControllers(); len(known) > 1 {
-		p.Text += "; the controllers were last seen at " + strings.Join(known, ", ")
+		p.Text += "; the controllers were last seen at " + strings.Join(withHosts(s.cat.State(), known), ", ")
 	}
 	return p
+}
+
+// withHosts puts its host's name before each address of a server that the state knows.
+func withHosts(st *catalog.State, addresses []string) (out []string) {
+	hosts := map[string]string{}
+	for _, n := range st.Nodes {
+		if n.State != catalog.NodeRemoved {
+			hosts[n.Addr] = n.Host
+		}
+	}
+	for _, p := range st.Processes {
+		hosts[p.Wire] = p.Host
+	}
+	for _, address := range addresses {
+		if host := hosts[address]; host != "" {
+			address = host + " (" + address + ")"
+		}
+		out = append(out, address)
+	}
+	return out
 }
 
 // awaitSession reports whether this server's session is valid, or becomes so in a moment.
@@ -263,11 +289,13 @@ func (s *Monitor) checkControllers(ctx context.Context) {
 			found = stillDown(s.mu.controllers, s.cat.State())
 			s.mu.Unlock()
 		}
+		st := s.cat.State()
 		for _, c := range r.GetControllers() {
 			if !c.Up && !c.Learner {
 				found = append(found, catalog.Problem{
-					Code: "controller-down", Severity: catalog.SeverityDegraded, Object: c.Id, Text: fmt.Sprintf("controller %s (%s) is down", c.Id, c.Address),
-					Fix: fmt.Sprintf(`start its server; if it is lost: "atoll controller replace %s NEW"`, c.Id),
+					Code: "controller-down", Severity: catalog.SeverityDegraded, Object: c.Id,
+					Text: fmt.Sprintf("the controller on %s is down", cmp.Or(st.ServerHost(c.Id), c.Address)),
+					Fix:  fmt.Sprintf(`start its server; if it is lost: "atoll controller replace %s NEW"`, st.ServerName(c.Id)),
 				})
 			}
 		}
@@ -352,7 +380,7 @@ func VisibleHealth(h controller.Summary, admin bool) controller.Summary {
 	problems := slices.Clone(h.Problems)
 	for i, p := range problems {
 		if p.Private {
-			problems[i] = catalog.Problem{Code: p.Code, Severity: p.Severity, Text: "a medium has the problem " + p.Code, Fix: `"atoll status" shows its name to an administrator`}
+			problems[i] = catalog.Problem{Code: p.Code, Severity: p.Severity, Text: "a medium " + controller.Affliction(p.Code, 1), Fix: `"atoll status" shows its name to an administrator`}
 		}
 	}
 	return controller.Summarize(problems)
@@ -362,6 +390,16 @@ func VisibleHealth(h controller.Summary, admin bool) controller.Summary {
 func ProblemMessages(list []catalog.Problem) (out []*atollv1.Problem) {
 	for _, p := range list {
 		out = append(out, &atollv1.Problem{Code: p.Code, Severity: string(p.Severity), Object: p.Object, Text: p.Text, Fix: p.Fix})
+	}
+	return out
+}
+
+// CauseMessages converts causes for the API.
+func CauseMessages(causes []controller.Cause) (out []*atollv1.Problem) {
+	for _, c := range causes {
+		m := ProblemMessages([]catalog.Problem{c.Problem})[0]
+		m.Consequences = ProblemMessages(c.Consequences)
+		out = append(out, m)
 	}
 	return out
 }

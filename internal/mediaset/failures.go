@@ -85,7 +85,7 @@ func (v *Set) MediaProblems() []catalog.Problem {
 		p := catalog.Problem{
 			Code: "medium-failed", Severity: catalog.SeverityCritical, Object: f.name, Private: true,
 			Text: fmt.Sprintf("%s %q cannot be used: %v", naming.KindName(f.kind), f.name, f.err),
-			Fix:  fmt.Sprintf("the server keeps trying to open it; if all nodes are up (atoll node ls), run: atoll check %s", f.name),
+			Fix:  fmt.Sprintf("the server keeps trying to open it; if all nodes are up (atoll node ls), run: atoll check %s", catalog.Operand(f.name)),
 		}
 		if f.retry.IsZero() {
 			p.Code, p.Text = "medium-stalled", fmt.Sprintf("%s %q cannot be written: %v", naming.KindName(f.kind), f.name, f.err)

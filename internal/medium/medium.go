@@ -478,6 +478,7 @@ func (m *Medium) HandOver(ctx context.Context, heir atoll.UUID) error {
 	err := errors.Join(errs...)
 	held := !m.dead.Load()
 	if held && err == nil {
+		m.summarizeCopysets()
 		err = m.own.leave(ctx, heir, !m.unsure.Load())
 		held = heir.IsZero() // a successor may have got it despite an error
 	}

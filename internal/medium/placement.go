@@ -122,3 +122,25 @@ func (m *Medium) ownPlacement(p *placements) {
 		}
 	})
 }
+
+// Copysets returns the copysets that hold the medium's own data, in a list that is not nil. It does not wait.
+func (m *Medium) Copysets() []catalog.CopysetUse {
+	p := placements{index: map[placementKey]int{}}
+	m.ownPlacement(&p)
+	list, seen := []catalog.CopysetUse{}, map[catalog.CopysetUse]bool{}
+	for _, placed := range p.list {
+		if use := (catalog.CopysetUse{ID: placed.Copyset, Data: placed.Code.Data}); !seen[use] {
+			list, seen[use] = append(list, use), true
+		}
+	}
+	return list
+}
+
+// summarizeCopysets completes the summary that Close is to leave, once all segments are sealed.
+func (m *Medium) summarizeCopysets() {
+	if s := m.own.summary.Load(); s != nil {
+		if list := m.Copysets(); len(list) <= catalog.MaxSummaryCopysets {
+			s.Copysets = list
+		}
+	}
+}

@@ -121,7 +121,7 @@ func (s *Membership) MissingGateways(ctx context.Context) (problems []catalog.Pr
 		problems = append(problems, catalog.Problem{
 			Code: "gateway-down", Severity: catalog.SeverityDegraded, Object: id,
 			Text: fmt.Sprintf("gateway %s (%s) has crashed or is cut off, so its clients are not served", g.Host, g.API),
-			Fix:  fmt.Sprintf(`start its server, or repair the network to it; if it is lost: "atoll certificate revoke %s"`, id),
+			Fix:  fmt.Sprintf(`start its server, or repair the network to it; if it is lost: "atoll certificate revoke %s"`, st.ServerName(id)),
 		})
 	}
 	return problems, nil

@@ -573,7 +573,7 @@ func (s *Membership) AddController(ctx context.Context, r *atollv1.AddController
 	}
 	var old *atollv1.Controller
 	if r.Replaces != "" {
-		if old, err = findController(now.Controllers, r.Replaces); err != nil {
+		if old, err = findController(s.cat.State(), now.Controllers, r.Replaces); err != nil {
 			return nil, err
 		}
 	} else if len(now.Controllers) >= maxControllers {
@@ -612,7 +612,7 @@ func (s *Membership) RemoveController(ctx context.Context, r *atollv1.RemoveCont
 	if err != nil {
 		return nil, err
 	}
-	old, err := findController(now.Controllers, r.Server)
+	old, err := findController(s.cat.State(), now.Controllers, r.Server)
 	if err != nil {
 		return nil, err
 	}
@@ -655,10 +655,10 @@ func (s *Membership) server(name string) (catalog.Process, error) {
 }
 
 // findController finds a controller, up or not.
-func findController(list []*atollv1.Controller, name string) (*atollv1.Controller, error) {
+func findController(st *catalog.State, list []*atollv1.Controller, name string) (*atollv1.Controller, error) {
 	var found []*atollv1.Controller
 	for _, c := range list {
-		if name != "" && (c.Id == name || c.Api == name || c.Host == name || c.Address == name) {
+		if name != "" && (c.Id == name || c.Api == name || cmp.Or(c.Host, st.ServerHost(c.Id)) == name || c.Address == name) {
 			found = append(found, c)
 		}
 	}

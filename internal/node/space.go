@@ -131,3 +131,14 @@ func (n *Node) lookForRoom() {
 		n.full.Store(false)
 	}
 }
+
+// Held returns the bytes of the node's own files that Stat does not count as free.
+func (n *Node) Held() int64 {
+	held := -n.slots.bytes()
+	if n.opts.Limit == 0 { // A limit does not count the ballast.
+		held += n.ballast.size.Load()
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return held + n.mu.used
+}

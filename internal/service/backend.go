@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"sort"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -97,7 +98,8 @@ type Backend struct {
 	wg       *sync.WaitGroup
 	log      *slog.Logger
 
-	history      *history.Recorder // StartHistory sets this field.
+	history      *history.Recorder                     // StartHistory sets this field.
+	judge        atomic.Pointer[controller.MediaJudge] // See mediaJudge.
 	versionBytes versionBytes
 	freezes      freezeSet
 }
@@ -401,6 +403,7 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 			v.SizeBytes = size
 		}
 	}
+	v.Health = string(b.mediaJudge().Judge(factsOf(r, g.open[r.ID], nil)).Grade)
 	return v
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sort"
+	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -19,17 +20,24 @@ import (
 func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error) {
 	var out *atollv1.GetStatusResponse
 	var rising int
+	var media *controller.MediaCount
+	var voters []string
 	ok, err := b.monitor.WithSession(ctx, func(ctx context.Context) (err error) {
-		out = &atollv1.GetStatusResponse{}
-		rising, err = b.countMedia(ctx, out)
+		out, media = &atollv1.GetStatusResponse{}, nil
+		if rising, err = b.countMedia(ctx, out); err != nil {
+			return err
+		}
+		if voters = b.knownVoters(ctx); b.monitor.Health().Grade != controller.Healthy {
+			media, err = b.countAffected(ctx)
+		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	h := b.monitor.Health()
+	st, h := b.monitor.Judge()
 	if !ok {
-		out = &atollv1.GetStatusResponse{Stale: true}
+		out, media = &atollv1.GetStatusResponse{Stale: true}, nil
 		h = controller.Summarize(append([]catalog.Problem{b.monitor.NoQuorum()}, h.Problems...))
 	} else if rising > 0 { // This covers the time between a node's joining and the leader's audit.
 		h = controller.Summarize(append(h.Problems, catalog.Problem{
@@ -39,8 +47,26 @@ func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error
 	}
 	h = health.VisibleHealth(h, !health.PlainUser(ctx))
 	out.Health, out.Reasons, out.Notes, out.Problems = string(h.Grade), h.Reasons, h.Notes, health.ProblemMessages(h.Problems)
-	b.describeCluster(out)
+	out.Causes = health.CauseMessages(controller.Causes(st, h.Problems, media))
+	out.Durability, out.Availability = controller.Durability(st, h.Problems), controller.Availability(st, h.Problems, voters, media)
+	b.describeCluster(st, out)
+	out.ServersTotal = int32(len(out.Processes) + controller.ServersDown(st, h.Problems))
 	return out, nil
+}
+
+// votersWait bounds the wait for etcd's list of members, which a controller that is cut off does not get.
+const votersWait = time.Second
+
+// knownVoters returns the voters in a list that is nil only if they are not known.
+func (b *Backend) knownVoters(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, votersWait)
+	defer cancel()
+	voters, err := b.opts.Voters(ctx)
+	if err != nil {
+		b.log.Debug("controllers not listed", "err", err)
+		return nil
+	}
+	return append([]string{}, voters...)
 }
 
 // countMedia fills in the figures that require reading the catalog, and returns how many media are due
@@ -79,8 +105,7 @@ func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse
 }
 
 // describeCluster fills in what this server has in memory.
-func (b *Backend) describeCluster(out *atollv1.GetStatusResponse) {
-	st := b.cat.State()
+func (b *Backend) describeCluster(st *catalog.State, out *atollv1.GetStatusResponse) {
 	out.ClusterId, out.Name, out.Version, out.Demo = st.Cluster.ID.String(), st.Cluster.Name, b.opts.Version, b.opts.Demo
 	out.Now, out.Repair, out.Scrub = timestamppb.Now(), b.repair(st), scrubbed(st)
 	out.Remotes, out.FormatLevel = remoteSummaries(st, out.Now.AsTime()), int32(st.Cluster.Level)
@@ -98,6 +123,7 @@ func (b *Backend) describeCluster(out *atollv1.GetStatusResponse) {
 	}
 	u, copies := st.SpaceUse(), int64(b.defaultReplicas())
 	out.RawTotalBytes, out.RawUsedBytes, out.RawReservedBytes, out.RawReclaimableBytes = u.Total, u.Used, u.Reserved, u.Reclaimable
+	out.RawOtherBytes = u.Other
 	out.DefaultReplicas, out.UsableTotalBytes, out.UsableFreeBytes = int32(copies), u.Total/copies, (u.Free+u.Reclaimable)/copies
 	for _, p := range st.Processes {
 		out.Processes = append(out.Processes, &atollv1.Process{

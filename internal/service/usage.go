@@ -38,6 +38,9 @@ func addSummary(v *atollv1.Volume, s catalog.Summary) {
 // addHead fills in a medium's primary or, if it is idle, the figures that its head has.
 func (b *Backend) addHead(v *atollv1.Volume, h catalog.Head) {
 	v.ServedBy, v.Server = b.servedBy(h)
+	if !v.Open {
+		b.addIdleHealth(v, h)
+	}
 	switch {
 	case v.Open:
 	case h.Summary != nil:
@@ -67,7 +70,7 @@ func (b *Backend) addEntryUsage(ctx context.Context, g localState, page *atollv1
 			return nil, err
 		}
 		for _, e := range r.Entries {
-			v := &atollv1.Volume{Id: e.Id, Open: true, MappedBytes: e.MappedBytes, Versions: e.Versions}
+			v := &atollv1.Volume{Id: e.Id, Open: true, MappedBytes: e.MappedBytes, Versions: e.Versions, Health: e.Health}
 			if e.InUse {
 				v.Connections = 1
 			}
@@ -78,6 +81,7 @@ func (b *Backend) addEntryUsage(ctx context.Context, g localState, page *atollv1
 	for i, v := range media {
 		e := entries[i]
 		e.MappedBytes, e.Versions, e.Server, e.InUse = v.MappedBytes, v.Versions, v.Server, v.Connections > 0
+		e.Health = v.Health
 	}
 	return nil
 }

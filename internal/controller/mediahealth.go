@@ -1,0 +1,112 @@
+package controller
+
+import (
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// MediumFacts are what is known of a medium without opening it.
+type MediumFacts struct {
+	ID       atoll.MediumID
+	Name     string
+	Replicas int
+	Coded    bool
+	Copysets []catalog.CopysetUse
+	Partial  bool // It may have data on other copysets too.
+}
+
+// Verdict is how well one medium is.
+type Verdict struct {
+	Grade   Grade
+	Short   bool // Some of its data lacks replicas.
+	Guessed bool // Short is set only because its data may be on the nodes that are missing.
+}
+
+// MediaCount sums up verdicts.
+type MediaCount struct{ Total, Short, Guessed, Critical int }
+
+// Add counts one medium.
+func (c *MediaCount) Add(v Verdict) {
+	c.Total++
+	if v.Short {
+		c.Short++
+	}
+	if v.Guessed {
+		c.Guessed++
+	}
+	if v.Grade == Critical {
+		c.Critical++
+	}
+}
+
+// MediaJudge grades media, open or idle, by one state of the cluster.
+type MediaJudge struct {
+	State  *catalog.State
+	sizes  map[int]setCount
+	failed map[string]bool // Servers report that the media with these names cannot be used.
+}
+
+// setCount counts the copysets of one size, those that lack a member, and those that lack all.
+type setCount struct{ all, short, unreadable int }
+
+// NewMediaJudge returns a judge that is safe for concurrent use.
+func NewMediaJudge(st *catalog.State) *MediaJudge {
+	j := &MediaJudge{State: st, sizes: map[int]setCount{}, failed: map[string]bool{}}
+	for _, set := range st.Copysets {
+		count, good := j.sizes[len(set.Nodes)], readableMembers(st, set)
+		if count.all++; good < len(set.Nodes) {
+			count.short++
+		}
+		if good == 0 {
+			count.unreadable++
+		}
+		j.sizes[len(set.Nodes)] = count
+	}
+	for _, process := range st.Processes {
+		for _, p := range process.Problems {
+			if isMediumDown(p) {
+				j.failed[p.Object] = true
+			}
+		}
+	}
+	return j
+}
+
+func isMediumDown(p catalog.Problem) bool {
+	return hasCode("medium-failed", "medium-stalled", "key-missing")(p)
+}
+
+// Judge grades a medium.
+func (j *MediaJudge) Judge(m MediumFacts) Verdict {
+	has := func(code catalog.DefectCode) bool {
+		_, is := j.State.Defects[catalog.DefectKey{Medium: m.ID, Code: code}]
+		return is
+	}
+	v := Verdict{Grade: Healthy, Short: has(catalog.DefectIncomplete)}
+	unusable := j.failed[m.Name] || has(catalog.DefectDamaged) || has(catalog.DefectInDoubt)
+	for _, use := range m.Copysets {
+		set, known := j.State.Copysets[use.ID]
+		good, wanted := readableMembers(j.State, set), m.Replicas
+		if use.Data > 0 {
+			wanted = len(set.Nodes)
+		}
+		v.Short = v.Short || known && good < wanted
+		unusable = unusable || known && good < max(1, use.Data)
+	}
+	if m.Partial {
+		own := j.sizes[m.Replicas]
+		v.Short = v.Short || own.all > 0 && own.short == own.all
+		unusable = unusable || own.all > 0 && own.unreadable == own.all
+		for size, count := range j.sizes {
+			if !v.Short && count.short > 0 && (size == m.Replicas || m.Coded) {
+				v.Short, v.Guessed = true, true
+			}
+		}
+	}
+	if unusable {
+		v.Grade = Critical
+	} else if v.Short || has(catalog.DefectInconsistent) {
+		v.Grade = Degraded
+	}
+	return v
+}
