@@ -3,6 +3,7 @@ package e2e_test
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -44,6 +45,14 @@ func TestConsoleOfThreeServers(t *testing.T) {
 	b.seeIn(".parts", "Held by versions 48")
 	b.look("cluster-overview")
 
+	b.open("#nodes")
+	b.click("Actions for host host3", "Start maintenance…")
+	b.submit("Start")
+	b.see("host host3 is in maintenance until")
+	b.look("cluster-maintenance")
+	b.click("End maintenance")
+	b.seeNo("in maintenance until")
+
 	doomed.kill()
 	b.open("#nodes")
 	b.see("no server running", "Repair in progress", "Being replaced by", "which is lost", "copied")
@@ -52,6 +61,28 @@ func TestConsoleOfThreeServers(t *testing.T) {
 	b.seeIn(".medium-health", "degraded", "host3", "receiving")
 	b.look("cluster-replicas")
 	b.open("#")
-	b.see("Degraded", "Volume writes")
+	b.see("Degraded", "Volume writes", "2 of 3 running", "nothing is lost")
+	b.seeIn(".consequences", "on host3) are down", "fewer replicas than wanted")
 	b.look("cluster-degraded")
+	b.open("#volumes")
+	b.seeIn("table", "Health", "degraded")
+	b.seeIn("#health", "server host3 is down")
+
+	asked.addUser(plainUser, plainPassword)
+	first.kill() // It is the only controller.
+	b.open("#fs")
+	b.see("This page needs a quorum", "start the controllers")
+	b.look("cluster-no-quorum-list")
+	b.logOut()
+	b.logInAsRoot()
+	b.open("#")
+	b.see("Critical", "no quorum", "serves no reads or writes", "Capacity, as last known")
+	b.look("cluster-no-quorum")
+	r := command(t, append(asked.env, "ATOLL_PASSWORD="+plainPassword), "", asked.program, "status", "--server", asked.api(), "--user", plainUser)
+	if r.code != 7 || !strings.Contains(r.err, "no quorum") || strings.Contains(r.err, "is the server running") {
+		t.Errorf("a user's status without a quorum: %d %s", r.code, r.err)
+	}
+	b.open("#fs")
+	first.start()
+	b.seeIn("table", "photos")
 }

@@ -19,12 +19,13 @@ func consoleOverview(b *browser) {
 	b.create("fs", name)
 	b.putFile(name+":/file", "text")
 	b.open("#")
-	b.see("Healthy", "3 of 3 up", "available with 3 replicas", "Held by versions", "Reclaimable", "Throughput", "Mean latency")
+	b.see("Healthy", "3 of 3 up", "available with 3 replicas", "Held by versions", "Other files", "Reclaimable", "Throughput", "Mean latency")
 	b.seeNo("First steps")
 	if b.user() == "root" {
 		b.seeIn(".recent", name)
 	} else {
 		b.seeNo("Recent events")
+		b.see("Your media", "Quota")
 	}
 	b.fill("Period", "24 hours")
 	b.until(`location.hash === '#?range=86400s' && document.querySelector('.time-axis').children.length >= 5`)
@@ -53,6 +54,7 @@ func fillForBrowser(b *browser, r *redis.Conn) {
 }
 
 func consoleKeys(b *browser) {
+	const version = "before-the-migration-of-all-users" // It makes the picker wider than a phone.
 	ctx, name := b.t.Context(), "keys-"+b.user()
 	b.create("db", name)
 	b.open("#keys/" + name)
@@ -68,7 +70,7 @@ func consoleKeys(b *browser) {
 	}
 	do("SELECT", name)
 	fillForBrowser(b, r)
-	b.call("VersionService/CreateVersion", params{"media": []string{name}}, nil)
+	b.call("VersionService/CreateVersion", params{"media": []string{name}, "name": version}, nil)
 	do("SET", "user:119", "new")
 
 	b.open("#keys/" + name)
@@ -118,11 +120,11 @@ func consoleKeys(b *browser) {
 	b.see("1–50 of 128 keys")
 	find("old")
 	b.open("#medium/" + name)
-	b.click("Actions for "+name+"@1", "Browse keys")
+	b.click("Actions for "+name+"@"+version, "Browse keys")
 	b.see("1–50 of 128 keys")
 
 	b.open("#medium/" + name)
-	b.seeIn(".medium-health", "healthy", "if any 2 nodes fail", "Node 3", "Redis")
+	b.seeIn(".medium-health", "healthy", "None of its data is lost if any 2 of its nodes fail", "Node 3", "Redis")
 	if b.user() == "root" {
 		b.seeIn(".medium-health", "<b>worker</b>")
 	} else { // The Redis client belongs to root.
@@ -141,6 +143,10 @@ func consoleNodes(b *browser) {
 	b.fill("Directory", "relative")
 	b.click("Add")
 	b.seeIn("dialog .error", "absolute")
+	b.click("Cancel")
+	b.eval(`document.querySelector('[aria-label^="Actions for host"]').click()`, nil)
+	b.click("Start maintenance…", "Start")
+	b.seeIn("dialog .error", "no quorum") // The only host cannot be spared.
 	b.click("Cancel")
 }
 

@@ -104,6 +104,11 @@ func consoleUsers(b *browser) {
 	b.fill("Password again", "one secret")
 	b.submit("Create")
 
+	b.call("UserService/CreateUser", params{"name": "dora", "directory": "teams-dora"}, nil)
+	b.open("#account")
+	b.open("#users")
+	b.seeIn("table", "Directory", "teams-dora")
+
 	b.click("Actions for bob", "Set quota…")
 	b.fill("Quota", "2 GiB")
 	b.submit("Save")
@@ -217,6 +222,8 @@ func consoleAlgorithms(b *browser) {
 		{"files/paths", `m.showPath('a%5CxE9%5Cb')`, `a\x5CxE9\b`},
 		{"files/paths", fmt.Sprintf(address, "photos"), "photos|"},
 		{"files/paths", `m.showPath('%C3%A9%E9%0A%E2%80%AE%E4%B8%AD')`, `é\xE9\x0A\xE2\x80\xAE中`},
+		{"../lib/format", `m.atoll('volume create', ['-rf', '1G'], '--user', 'ann')`, "atoll volume create --user ann -- -rf 1G"},
+		{"../lib/format", `m.atoll('rm', ['a b'], '--now')`, "atoll rm 'a b' --now"},
 		{"medium/connect", `m.databaseSnippets({name: 'a b'}, '[::]:7001').at(-1).slice(1).join('; ')`,
 			`redis-cli -h 127.0.0.1 -p 7001 --tls --cacert ca.pem --user root --askpass; SELECT "a b"`},
 	} {

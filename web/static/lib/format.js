@@ -106,3 +106,23 @@ export function shell(...words) {
   const quote = (/** @type {string} */ word) => /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
   return words.flat().flatMap(word => word ? [quote(word)] : []).join(' ')
 }
+
+/**
+ * Writes a command of atoll. If an operand looks like a flag, all operands go behind "--".
+ * @param {string} verbs such as "volume create"
+ * @param {Array<string | false | undefined>} operands
+ * @param {Parameters<typeof shell>} flags
+ * @returns {string}
+ */
+export function atoll(verbs, operands, ...flags) {
+  const dashed = operands.some(operand => operand && operand.startsWith('-'))
+  return shell('atoll', verbs.split(' '), ...dashed ? [...flags, '--', ...operands] : [...operands, ...flags])
+}
+
+/**
+ * @param {{diskClass?: string, coldClass?: string}} medium
+ * @returns {string} such as "ssd, then hdd", or "" if it asks for no class
+ */
+export function diskClasses({ diskClass = '', coldClass }) {
+  return coldClass ? `${diskClass || 'any'}, then ${coldClass}` : diskClass
+}

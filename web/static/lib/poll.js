@@ -1,9 +1,11 @@
 // Keeps a page current.
 import { UserError } from './api.js'
 import { h } from './dom.js'
+import { lastStatus, statusArrived } from './status.js'
 import { explain, isAbort } from './toast.js'
 
 const slowSeconds = 20
+const noQuorum = 'The server has no quorum.'
 
 /**
  * @param {unknown} error
@@ -25,12 +27,15 @@ export function isDenied(error) {
 export function poller(seconds, signal, load) {
   const banner = h('p', { class: 'banner warn stale', role: 'alert' })
   signal.addEventListener('abort', () => banner.remove())
+  addEventListener(statusArrived, () => { // The cause may be known only after a call has timed out.
+    if (banner.isConnected && lastStatus()?.stale) warn(noQuorum)
+  }, { signal })
   let running = Promise.resolve()
   let denied = false // A refusal ends the polling, because the server logs each one as an event.
 
   const warn = (/** @type {string} */ reason) => {
     if (signal.aborted) return
-    banner.textContent = `This page is out of date: ${reason}`
+    banner.textContent = `This page is out of date: ${lastStatus()?.stale ? noQuorum : reason}`
     document.querySelector('#banners')?.append(banner)
   }
   const attempt = async () => {

@@ -40,6 +40,9 @@
  * @property {Record<string, Limit | undefined>} [limits]
  * @property {CopyState[]} [remoteCopies]
  * @property {boolean} [incomplete]
+ * @property {string} [health]
+ * @property {string} [diskClass]
+ * @property {string} [coldClass]
  */
 
 /**

@@ -1,11 +1,13 @@
 // This server's settings, and what "atoll doctor" finds.
 import { call } from '../lib/api.js'
 import { add, fill, h } from '../lib/dom.js'
+import { problemList } from '../lib/problems.js'
+import { fetchStatus } from '../lib/status.js'
 import { Table } from '../lib/table.js'
 import { attempt, button, card, cardHead, pageHead, pill } from '../lib/widgets.js'
 
 /** @typedef {{key: string, value?: string, origin: string}} Setting */
-/** @typedef {{level: string, what: string, fix?: string}} Finding */
+/** @typedef {{level: string, what: string, fix?: string, code?: string}} Finding */
 
 /** @param {Finding} finding */
 function findingRow({ level, what, fix }) {
@@ -17,10 +19,13 @@ function findingRow({ level, what, fix }) {
 /** @type {import('../lib/types.js').Page} */
 export async function settingsPage({ root, signal }) {
   const findings = h('ul', { class: 'findings' })
+  const problems = h('div')
   const diagnose = async () => {
     fill(findings, h('li', { class: 'soft' }, 'Checking…'))
-    const answer = await call('ClusterService/Diagnose', {}, signal).finally(() => fill(findings))
-    fill(findings, (answer.findings ?? []).map(findingRow))
+    const [answer, status] = await Promise.all([call('ClusterService/Diagnose', {}, signal), fetchStatus(signal)]).finally(() => fill(findings))
+    const amongCauses = (/** @type {Finding} */ finding) => status.problems?.some(problem => problem.code === finding.code)
+    fill(problems, problemList(status.causes))
+    fill(findings, /** @type {Finding[]} */ (answer.findings ?? []).filter(finding => !amongCauses(finding)).map(findingRow))
   }
   const table = new Table(/** @type {import('../lib/table.js').TableOptions<Setting>} */ ({
     noun: ['setting', 'settings'],
@@ -36,7 +41,7 @@ export async function settingsPage({ root, signal }) {
   }))
   add(root,
     pageHead('Settings'),
-    card(cardHead('Doctor', button('Check again', diagnose)), findings),
+    card(cardHead('Doctor', button('Check again', diagnose)), problems, findings),
     card(cardHead('This server'), h('p', { class: 'soft' }, 'Settings come from flags, the environment or a file, and are read at startup.'), table.element))
   await Promise.all([attempt(diagnose), call('ClusterService/GetConfig', {}, signal).then(({ settings = [] }) => table.setRows(settings))])
 }

@@ -3,7 +3,7 @@ import { call, pagesOf } from '../lib/api.js'
 import { askForEach } from '../lib/bulk.js'
 import { ask } from '../lib/dialog.js'
 import { add, h } from '../lib/dom.js'
-import { bytes, plural, shell } from '../lib/format.js'
+import { atoll, bytes, plural } from '../lib/format.js'
 import { menu } from '../lib/menu.js'
 import { poller } from '../lib/poll.js'
 import { isAdmin } from '../lib/session.js'
@@ -34,7 +34,7 @@ function restoreOne({ id, path }) {
     fields: [{ name: 'name', label: 'Name', value: path }],
     run: async ({ name }) => {
       const restored = await call('TrashService/RestoreTrash', { id, newPath: name === path ? '' : name.trim() })
-      toast(`Restored ${restored.path}.`, shell('atoll', 'trash', 'restore', path, name !== path && ['--as', restored.path]))
+      toast(`Restored ${restored.path}.`, atoll('trash restore', [path], name !== path && ['--as', restored.path]))
     },
   })
 }

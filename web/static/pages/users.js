@@ -18,6 +18,7 @@ import { logIn } from '../shell/login.js'
  * @property {boolean} [admin]
  * @property {boolean} [hasPassword]
  * @property {string} [created]
+ * @property {string} [directory]
  * @property {string} [quotaBytes]
  * @property {string} [usedBytes]
  */
@@ -38,10 +39,15 @@ function confirmedPassword({ password, repeated }) {
 const role = user => user.admin ? 'administrator' : 'user'
 
 /** @param {User} user */
-function usage({ usedBytes, quotaBytes }) {
+export function usage({ usedBytes, quotaBytes }) {
   if (!quotaBytes) return bytes(usedBytes)
   const fraction = Number(usedBytes ?? 0) / Number(quotaBytes)
   return [`${bytes(usedBytes)} of ${bytes(quotaBytes)}`, bar([fraction, fraction > 0.9 ? 'bad' : ''])]
+}
+
+/** @param {User} user */
+function nameCell(user) {
+  return [user.name, user.admin && [' ', pill(role(user), 'accent')], user.directory && h('div', { class: 'narrow soft' }, `in ${user.directory}`)]
 }
 
 function createUser() {
@@ -134,8 +140,9 @@ export async function usersPage({ root, signal }) {
     sort: 'Name',
     empty: 'No users.',
     columns: [
-      { title: 'Name', class: 'name', sortBy: user => user.name, cell: user => [user.name, user.admin && [' ', pill(role(user), 'accent')]] },
+      { title: 'Name', class: 'name', sortBy: user => user.name, cell: nameCell },
       { title: 'Used', class: 'number', sortBy: user => Number(user.usedBytes ?? 0), cell: usage },
+      { title: 'Directory', class: 'minor', sortBy: user => user.directory ?? '', cell: user => user.directory },
       { title: 'Password', class: 'minor', cell: user => user.hasPassword ? 'set' : h('span', { class: 'soft' }, 'none') },
       { title: 'Created', class: 'minor', sortBy: user => user.created ?? '', cell: user => when(user.created) },
       { title: 'Actions', class: 'actions', cell: actionsCell },
@@ -154,5 +161,5 @@ export async function accountPage({ root, signal }) {
   const user = users.find(candidate => candidate.name === name) ?? { name }
   fill(root,
     pageHead('Your account', button('Change password…', () => changePassword(user))),
-    card(facts([['Name', name], ['Role', role(user)], ['Used', usage(user)], ['Created', when(user.created)]])))
+    card(facts([['Name', name], ['Role', role(user)], ['Directory', user.directory], ['Used', usage(user)], ['Created', when(user.created)]])))
 }

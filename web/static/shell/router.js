@@ -1,7 +1,9 @@
 // Shows the page that the address names.
 import { UserError } from '../lib/api.js'
 import { fill, h } from '../lib/dom.js'
+import { problemList } from '../lib/problems.js'
 import { isAdmin } from '../lib/session.js'
+import { lastStatus, statusArrived } from '../lib/status.js'
 import { explain } from '../lib/toast.js'
 import { card } from '../lib/widgets.js'
 import { routes } from './routes.js'
@@ -30,6 +32,11 @@ function setSection(path) {
   }
 }
 
+/** @returns {HTMLElement} what stands in for a page whose calls would only time out */
+function quorumNotice() {
+  return card(h('h1', {}, 'This page needs a quorum'), problemList(lastStatus()?.causes?.slice(0, 1)), h('p', { class: 'soft' }, 'It opens when the quorum is back.'))
+}
+
 /**
  * @param {HTMLElement} main
  * @returns {Promise<void>}
@@ -50,7 +57,12 @@ export async function showPage(main) {
   try {
     if (!route) throw new UserError('The console has no such page.')
     if (route.adminOnly && !isAdmin()) throw new UserError('Only administrators may see it.')
-    await route.page({ root, signal, argument, rawArgument, params: new URLSearchParams(query), setSection })
+    const waits = !route.withoutQuorum && lastStatus()?.stale === true
+    addEventListener(statusArrived, () => { // A page that has been drawn stays, with what the user has begun in it.
+      if (lastStatus()?.stale ? !waits && !route.withoutQuorum && root.hasAttribute('aria-busy') : waits) showPage(main)
+    }, { signal })
+    if (waits) fill(root, quorumNotice())
+    else await route.page({ root, signal, argument, rawArgument, params: new URLSearchParams(query), setSection })
   } catch (error) {
     if (signal.aborted) return
     currentPage.abort()

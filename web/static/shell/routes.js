@@ -19,6 +19,7 @@ import { accountPage, usersPage } from '../pages/users.js'
  * @property {string} title
  * @property {import('../lib/types.js').Page} page
  * @property {boolean} [adminOnly]
+ * @property {boolean} [withoutQuorum] it shows what the server has in memory
  * @property {string} [group] puts it into the navigation, under this heading
  * @property {string} [key] "g" and this key lead to it
  * @property {string} [icon] an SVG path in a square of 16
@@ -28,7 +29,7 @@ import { accountPage, usersPage } from '../pages/users.js'
 export const routes = [
   {
     path: '', title: 'Overview', group: '', key: 'o', icon: 'M2 13.5h12M4 11V8M8 11V3M12 11V6',
-    page: homePage,
+    page: homePage, withoutQuorum: true,
   },
   {
     path: 'volumes', title: 'Volumes', group: 'Storage', key: 'v', icon: 'M2 9l2-6h8l2 6v4H2zM2 9h12M11 11h.5',
@@ -48,7 +49,7 @@ export const routes = [
   },
   {
     path: 'nodes', title: 'Nodes', group: 'Cluster', key: 'n', icon: 'M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.75h.5M4.5 11.25h.5', adminOnly: true,
-    page: nodesPage,
+    page: nodesPage, withoutQuorum: true,
   },
   {
     path: 'remotes', title: 'Remotes', group: 'Cluster', key: 'r', icon: 'M4.5 12.5a3 3 0 0 1-.4-6 4 4 0 0 1 7.8 0 3 3 0 0 1-.4 6z', adminOnly: true,
@@ -68,7 +69,7 @@ export const routes = [
   },
   {
     path: 'settings', title: 'Settings', group: 'Cluster', key: 's', icon: 'M2 5h12M2 11h12M6 3v4M10 9v4', adminOnly: true,
-    page: settingsPage,
+    page: settingsPage, withoutQuorum: true,
   },
   { path: 'account', title: 'Your account', page: accountPage },
   { path: 'medium', title: 'Medium', page: mediumPage },

@@ -1,6 +1,6 @@
 // Paths in a file system. A file's name is any bytes, not always UTF-8, so the console keeps paths
 // percent-encoded, without a leading or trailing slash, and decodes them only to show them.
-import { shell } from '../../lib/format.js'
+import { atoll } from '../../lib/format.js'
 
 /**
  * @param {string} text names with slashes between them
@@ -79,7 +79,7 @@ export function hasEscapes(path) {
  */
 export function fileCommand(words, ...files) {
   if (files.some(([, path]) => hasEscapes(path))) return undefined
-  return shell('atoll', words, files.map(([name, path]) => `${name}:/${showPath(path)}`))
+  return atoll(words.join(' '), files.map(([name, path]) => `${name}:/${showPath(path)}`))
 }
 
 /**

@@ -1,15 +1,19 @@
 // The overview: health, capacity, history, and what goes on.
 import { call, stream } from '../../lib/api.js'
 import { add, h, update } from '../../lib/dom.js'
-import { plural, shell } from '../../lib/format.js'
-import { poll } from '../../lib/poll.js'
+import { atoll, plural, shell } from '../../lib/format.js'
+import { poll, poller } from '../../lib/poll.js'
 import { healthTones, problemList } from '../../lib/problems.js'
 import { isAdmin } from '../../lib/session.js'
+import { fetchStatus, lastStatus } from '../../lib/status.js'
 import { bar, card, cardHead, command, facts, pageHead, when } from '../../lib/widgets.js'
 import { eventText } from '../events.js'
+import { loginFlags } from '../medium/connect.js'
+import { problemControl } from '../nodes/hosts.js'
 import { repairProgress } from '../nodes/repair.js'
 import { capacityCard } from './capacity.js'
 import { historyCharts } from './charts.js'
+import { fetchHoldings, ownCard } from './own.js'
 
 /** @typedef {import('../nodes/types.js').Status} Status */
 /** @typedef {import('../../lib/dom.js').Child} Child */
@@ -19,20 +23,28 @@ const headlines = { healthy: 'Healthy', degraded: 'Degraded', critical: 'Critica
 
 /**
  * @param {Status} status
+ * @param {() => Promise<void>} refresh
  * @returns {Child[]}
  */
-function health(status) {
+function health(status, refresh) {
   const { nodesUp = 0, nodesTotal = 0, volumes = 0, fileSystems = 0, databases = 0, processes = [] } = status
-  const nodes = `${nodesUp} of ${nodesTotal} up`
+  const asOf = status.stale ? ' before the quorum was lost' : ''
+  const nodes = `${nodesUp} of ${nodesTotal} up${asOf}`
+  const releases = [...new Set(processes.map(server => server.version))]
   const link = (/** @type {string} */ href, /** @type {string} */ text) => h('a', { href }, text)
   return [
     h('h2', {}, 'Health'),
     h('div', { class: `big headline ${healthTones[status.health]}` }, headlines[status.health] ?? status.health),
-    problemList(status.problems),
-    status.repair && repairProgress(status.repair),
+    problemList(status.causes, problem => problemControl(problem, refresh)),
+    isAdmin() && !status.stale && status.repair && repairProgress(status.repair),
     facts([
+      ['Data', status.durability],
+      ['Service', status.availability],
       ['Nodes', isAdmin() ? link('#nodes', nodes) : nodes],
-      ['Servers', `${processes.length}, version ${status.version}`],
+      ['Servers', `${processes.length} of ${status.serversTotal ?? processes.length} running${asOf}`],
+      ['Release', releases.length > 1
+        ? releases.map(release => h('div', {}, `${release} on ${processes.filter(server => server.version === release).map(server => server.host).join(', ')}`))
+        : status.version],
       ['Media', isAdmin() && !status.stale && [
         link('#volumes', plural(volumes, 'volume')), ', ', link('#fs', plural(fileSystems, 'file system')), ', ', link('#db', plural(databases, 'database')),
       ]],
@@ -44,18 +56,21 @@ function health(status) {
 
 /**
  * @param {Status} status
+ * @param {string} [directory] the only one in which the user may create media
  * @returns {Child[]}
  */
-function firstSteps(status) {
+function firstSteps(status, directory) {
+  const create = (/** @type {string} */ kind, /** @type {string} */ name, size = '') =>
+    atoll(`${kind} create`, [directory ? `${directory}/${name}` : name, size], loginFlags())
   const [, host, port] = /^\[?(.*?)\]?:(\d+)$/.exec(status.processes?.find(process => process.answering)?.redis ?? '') ?? []
   return [
     h('h2', {}, 'First steps'),
     h('p', {}, 'Create a ', h('a', { href: '#volumes' }, 'volume'), ' (a disk), a ', h('a', { href: '#fs' }, 'file system'), ' or a ',
       h('a', { href: '#db' }, 'database'), ' here, or in a terminal:'),
-    command('atoll volume create disk1 10G'),
-    command('atoll fs create photos'),
+    command(create('volume', 'disk1', '10G')),
+    command(create('fs', 'photos')),
     // Beyond loopback, redis-cli also needs a certificate and a login.
-    command(host === '127.0.0.1' && isAdmin() ? shell('redis-cli', '-p', port, 'SET', 'greeting', 'hello') : 'atoll db create cache'),
+    command(host === '127.0.0.1' && isAdmin() ? shell('redis-cli', '-p', port, 'SET', 'greeting', 'hello') : create('db', 'cache')),
   ]
 }
 
@@ -92,24 +107,28 @@ function showIf(element, content) {
 
 /** @type {import('../../lib/types.js').Page} */
 export async function homePage({ root, signal, params }) {
-  const [state, capacity, first, work, news] = [card(), card(), card(), card(), card()]
+  const [state, capacity, own, first, work, news] = [card(), card(), card(), card(), card(), card()]
   const charts = h('div', { class: 'history' })
-  first.hidden = work.hidden = news.hidden = true
-  add(root, pageHead('Overview'), h('div', { class: 'cards' }, state, capacity), first, work, charts, news)
+  own.hidden = first.hidden = work.hidden = news.hidden = true
+  add(root, pageHead('Overview'), own, h('div', { class: 'cards' }, state, capacity), first, work, charts, news)
 
-  const load = async () => {
-    /** @type {Status} */
-    const status = await call('ClusterService/GetStatus', {}, signal)
-    update(state, ...health(status))
-    if (status.stale) return // without a quorum the other calls would only time out
-    const [{ tasks }, { entries, next }, events] = await Promise.all([
+  // The health has a poller of its own, so that it does not wait for calls that need a quorum.
+  const status = poller(5, signal, async () => update(state, ...health(await fetchStatus(signal), status.refresh)))
+  const loadRest = async () => {
+    const now = lastStatus()
+    if (!now || now.stale) return [own, first, work, news].forEach(element => showIf(element, false))
+    const [{ tasks }, holdings, directory, events] = await Promise.all([
       call('TaskService/ListTasks', {}, signal),
-      call('NamespaceService/ListDirectory', { limit: isAdmin() ? 1 : 1000 }, signal), // others' entries are left out of a page
+      isAdmin() ? undefined : fetchHoldings(signal),
+      isAdmin() && call('NamespaceService/ListDirectory', { limit: 1 }, signal),
       isAdmin() && recentEvents(signal),
     ])
-    showIf(first, !entries && !next && firstSteps(status))
+    const empty = holdings ? holdings.media.length === 0 : !directory.entries && !directory.next
+    showIf(own, holdings ? ownCard(holdings) : false)
+    showIf(first, empty && firstSteps(now, holdings?.user?.directory))
     showIf(work, tasks ? [h('h2', {}, 'Background tasks'), tasks.map(taskProgress)] : false)
     showIf(news, events)
   }
-  await Promise.all([poll(5, signal, load), capacityCard(capacity, signal), historyCharts(charts, params, signal)])
+  await status.start()
+  await Promise.all([poll(5, signal, loadRest), capacityCard(capacity, signal), historyCharts(charts, params, signal)])
 }

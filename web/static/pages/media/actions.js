@@ -2,7 +2,7 @@
 import { call } from '../../lib/api.js'
 import { askForEach, shortList } from '../../lib/bulk.js'
 import { ask } from '../../lib/dialog.js'
-import { plural, shell } from '../../lib/format.js'
+import { atoll, plural } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { parseVolumeSize } from '../../lib/quantity.js'
 import { toast } from '../../lib/toast.js'
@@ -37,7 +37,7 @@ export async function createMedium(kind) {
       const parsed = size ? await parseVolumeSize(size) : undefined
       const medium = await call('VolumeService/CreateVolume', { name: name.trim(), kind, redundancy, sizeBytes: parsed?.bytes })
       toast(`Created ${medium.name}.${parsed?.rounded ? ' Its size is rounded up to a multiple of 4 KiB.' : ''}`,
-        shell('atoll', kind, 'create', medium.name, size, redundancy && ['--redundancy', redundancy]))
+        atoll(`${kind} create`, [medium.name, size], redundancy && ['--redundancy', redundancy]))
       location.hash = mediumLink(medium.name)
     },
   })
@@ -61,7 +61,7 @@ export function snapshotMedia(media) {
     run: async ({ name, memo }) => {
       const { versions } = await call('VersionService/CreateVersion', { media: names, name, memo })
       toast(media.length === 1 ? `Created ${names[0]}@${name || versions[0].number}.` : `Created versions of ${subject(media)}.`,
-        names.length > maxNamesInCommand ? undefined : shell('atoll', 'backup', names, name && ['--name', name], memo && ['-m', memo]))
+        names.length > maxNamesInCommand ? undefined : atoll('backup', names, name && ['--name', name], memo && ['-m', memo]))
     },
   })
 }
@@ -84,6 +84,6 @@ export async function removeMedia(media) {
     },
   })
   if (removed.length === 0) return false
-  toast(`Moved ${subject(removed)} to the trash.`, removed.length === 1 ? shell('atoll', 'rm', removed[0].name) : undefined)
+  toast(`Moved ${subject(removed)} to the trash.`, removed.length === 1 ? atoll('rm', [removed[0].name]) : undefined)
   return true
 }

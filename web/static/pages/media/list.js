@@ -1,10 +1,11 @@
 // The list of all volumes, file systems or databases.
 import { call, pagesOf } from '../../lib/api.js'
 import { add, h } from '../../lib/dom.js'
-import { bytes, redundancy } from '../../lib/format.js'
+import { bytes, diskClasses, redundancy } from '../../lib/format.js'
 import { filesLink, keysLink, mediumLink } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
 import { poller } from '../../lib/poll.js'
+import { healthTones } from '../../lib/problems.js'
 import { isAdmin } from '../../lib/session.js'
 import { Table } from '../../lib/table.js'
 import { button, card, command, pageHead, pill, when } from '../../lib/widgets.js'
@@ -35,11 +36,17 @@ function figures(title, value, format, classes = '') {
 }
 
 /** @param {Medium} medium */
+function healthCell({ health }) {
+  return health && pill(health, healthTones[health])
+}
+
+/** @param {Medium} medium */
 function nameCell(medium) {
   return [
     h('a', { href: mediumLink(medium.name) }, medium.name),
     medium.parent && [' ', pill('clone')],
-    !!medium.shortSegments && [' ', pill('degraded', 'warn')],
+    diskClasses(medium) && [' ', pill(diskClasses(medium))],
+    medium.health && medium.health !== 'healthy' && h('div', { class: 'narrow' }, healthCell(medium)),
     medium.description && h('div', { class: 'soft' }, medium.description),
   ]
 }
@@ -65,12 +72,13 @@ function mediaTable(kind, refresh) {
     noun: [noun, noun + 's'],
     key: medium => medium.id,
     label: medium => medium.name,
-    searchText: medium => `${medium.name} ${medium.owner ?? ''} ${medium.description ?? ''}`,
+    searchText: medium => `${medium.name} ${medium.owner ?? ''} ${medium.description ?? ''} ${medium.health === 'healthy' ? '' : medium.health ?? ''}`,
     sort: 'Name',
     empty: [h('h2', {}, `No ${noun}s yet`), h('p', {}, about), command(example)],
     bulkActions: [{ label: 'Snapshot…', run: snapshot }, { label: 'Move to trash…', run: remove, danger: true }],
     columns: [
       { title: 'Name', class: 'name', sortBy: medium => medium.name, cell: nameCell },
+      { title: 'Health', class: 'minor', sortBy: medium => medium.health ?? '', cell: healthCell },
       kind === 'volume' && figures('Size', medium => medium.sizeBytes, bytes),
       figures('Used', medium => medium.mappedBytes, bytes),
       figures('Versions', medium => medium.versions, String, 'minor'),

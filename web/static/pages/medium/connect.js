@@ -1,7 +1,7 @@
 // The commands and addresses with which clients reach a medium.
 import { call } from '../../lib/api.js'
 import { fill, h } from '../../lib/dom.js'
-import { shell } from '../../lib/format.js'
+import { atoll, shell } from '../../lib/format.js'
 import { currentSession, isAdmin } from '../../lib/session.js'
 import { command } from '../../lib/widgets.js'
 import { fileURL } from '../files/gateway.js'
@@ -10,7 +10,7 @@ import { fileURL } from '../files/gateway.js'
 /** @typedef {[title: string, ...lines: string[]]} Snippet */
 
 /** @returns {string[]} the flags that make the command line act as this user. Root uses the server's socket. */
-function loginFlags() {
+export function loginFlags() {
   const user = currentSession()?.user ?? 'root'
   return user === 'root' ? [] : ['--server', location.origin, '--user', user]
 }
@@ -24,7 +24,7 @@ function volumeSnippets({ name, urls = [], sharedUrl }) {
   const tcp = sharedUrl ? [sharedUrl] : urls.filter(url => !sockets.includes(url))
   const usable = isAdmin() ? [...tcp, ...sockets] : tcp // the socket is for the server's user
   return [
-    ['Block device', shell('atoll', 'volume', 'attach', name, loginFlags())],
+    ['Block device', atoll('volume attach', [name], loginFlags())],
     ['NBD', ...usable],
     ['QEMU', ...usable.slice(0, 1).map(url => shell('-drive', `file=${url.replaceAll(',', ',,')},format=raw,if=virtio`))],
   ]
@@ -37,8 +37,8 @@ function volumeSnippets({ name, urls = [], sharedUrl }) {
 function fileSystemSnippets({ name, sharedUrl }) {
   const { origin } = sharedUrl ? new URL(sharedUrl) : location
   return [
-    ['Mount', shell('atoll', 'mount', name, '/mnt/' + name.split('/').at(-1), loginFlags())],
-    ['Copy files', shell('atoll', 'cp', '-r', '.', name + ':/', loginFlags())],
+    ['Mount', atoll('mount', [name, '/mnt/' + name.split('/').at(-1)], loginFlags())],
+    ['Copy files', atoll('cp -r', ['.', name + ':/'], loginFlags())],
     ['HTTP', origin + fileURL(name, '')],
     ['WebDAV', origin + fileURL(name, '').replace(/:\/$/, '/')],
   ]

@@ -1,7 +1,7 @@
 // A medium's figures and settings.
 import { copyLine } from '../../lib/copies.js'
 import { h } from '../../lib/dom.js'
-import { bytes, redundancy } from '../../lib/format.js'
+import { bytes, diskClasses, redundancy } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { isAdmin } from '../../lib/session.js'
 import { button, facts, when } from '../../lib/widgets.js'
@@ -43,6 +43,7 @@ export function details(medium, edit) {
     volume && setting('Size', bytes(medium.sizeBytes), resize),
     ['Used', medium.mappedBytes && bytes(medium.mappedBytes)],
     setting('Redundancy', redundancy(medium.redundancy), changeRedundancy),
+    ['Disk class', diskClasses(medium)],
     setting('Schedule', describeSchedule(medium.schedule), changeSchedule),
     ['Last copy', medium.remoteCopies?.map(copyLine)],
     setting('Quota', medium.quotaBytes && bytes(medium.quotaBytes), isAdmin() && changeQuota),

@@ -1,7 +1,7 @@
 // The dialogs that change a medium. Each reports whether it did.
 import { call, UserError } from '../../lib/api.js'
 import { ask } from '../../lib/dialog.js'
-import { bytes, exactBytes, redundancy, shell } from '../../lib/format.js'
+import { atoll, bytes, exactBytes, redundancy } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { parseLimit, parseVolumeSize } from '../../lib/quantity.js'
 import { toast } from '../../lib/toast.js'
@@ -26,7 +26,7 @@ export const resize = ({ id, name, sizeBytes }) => ask({
     await confirmIdentity({ id, name })
     await call('VolumeService/ResizeVolume', { name, sizeBytes: parsed.bytes, shrink: !!shrink })
     toast(`Resized ${name} to ${bytes(parsed.bytes)}${parsed.rounded ? ', rounded up to a multiple of 4 KiB' : ''}.`,
-      shell('atoll', 'volume', 'resize', name, exactBytes(parsed.bytes).replace(' ', ''), shrink && '--shrink'))
+      atoll('volume resize', [name, exactBytes(parsed.bytes).replace(' ', '')], shrink && '--shrink'))
   },
 })
 
@@ -37,7 +37,7 @@ export const changeRedundancy = async ({ name, kind, redundancy: current }) => a
   fields: [await redundancyField(current)],
   run: async values => {
     await call('VolumeService/SetRedundancy', { name, redundancy: values.redundancy })
-    toast(`Changed the redundancy of ${name}: ${redundancy(values.redundancy)}.`, shell('atoll', kind, 'set', name, '--redundancy', values.redundancy))
+    toast(`Changed the redundancy of ${name}: ${redundancy(values.redundancy)}.`, atoll(`${kind} set`, [name], '--redundancy', values.redundancy))
   },
 })
 
@@ -48,7 +48,7 @@ export const changeQuota = ({ name, quotaBytes }) => ask({
   fields: [{ name: 'quota', label: 'Quota', value: quotaBytes && exactBytes(quotaBytes), optional: true, placeholder: 'none' }],
   run: async ({ quota }) => {
     await call('NamespaceService/SetQuota', { name, bytes: await parseLimit('size', quota) })
-    toast(`Changed the quota of ${name}.`, shell('atoll', 'quota', name, quota.trim() || 'none'))
+    toast(`Changed the quota of ${name}.`, atoll('quota', [name, quota.trim() || 'none']))
   },
 })
 
@@ -61,7 +61,7 @@ export const rename = ({ name }) => ask({
   run: async ({ to }) => {
     if (to.trim() === name) return
     const { path } = await call('NamespaceService/Rename', { from: name, to: to.trim() })
-    toast(`Renamed ${name} to ${path}.`, shell('atoll', 'mv', name, path))
+    toast(`Renamed ${name} to ${path}.`, atoll('mv', [name, path]))
     location.replace(mediumLink(path))
   },
 })
@@ -77,7 +77,7 @@ export const changeOwner = async ({ name, owner = 'root' }) => {
     fields: [{ name: 'owner', label: 'Owner', value: owner, options: names.map(user => [user, user]) }],
     run: async values => {
       await call('NamespaceService/ChangeOwner', { path: name, owner: values.owner })
-      toast(`${name} now belongs to ${values.owner}.`, shell('atoll', 'chown', values.owner, name))
+      toast(`${name} now belongs to ${values.owner}.`, atoll('chown', [values.owner, name]))
     },
   })
 }
@@ -89,6 +89,6 @@ export const flatten = ({ name }) => ask({
   button: 'Flatten',
   run: async () => {
     await call('VersionService/Flatten', { name })
-    toast(`Flattening ${name} in the background.`, shell('atoll', 'volume', 'flatten', name, '--background'))
+    toast(`Flattening ${name} in the background.`, atoll('volume flatten', [name], '--background'))
   },
 })

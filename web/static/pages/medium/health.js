@@ -37,7 +37,9 @@ const noClients = { volume: 'No NBD client or block device is connected.', fs: '
 function tolerance({ health, tolerates }) {
   if (tolerates === undefined) return health === 'critical' ? '' : 'It holds no data yet.'
   if (tolerates < 0) return 'Some of its data cannot be read.'
-  return tolerates === 0 ? 'If one more of its nodes fails, some data cannot be read.' : `Its data stays readable if any ${tolerates === 1 ? 'one node fails' : `${tolerates} nodes fail`}.`
+  if (tolerates === 0) return 'If one more of its nodes is lost, so is some of its data.'
+  return `None of its data is lost if any ${tolerates === 1 ? 'one of its nodes fails' : `${tolerates} of its nodes fail`}. ` +
+    'To stay available, it also needs a majority of the controllers.'
 }
 
 /**

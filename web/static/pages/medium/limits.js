@@ -1,7 +1,7 @@
 // A volume's limits of operations and bytes per second.
 import { call, UserError } from '../../lib/api.js'
 import { ask } from '../../lib/dialog.js'
-import { bytes, exactBytes, shell } from '../../lib/format.js'
+import { atoll, bytes, exactBytes } from '../../lib/format.js'
 import { parseLimit, parseSeconds } from '../../lib/quantity.js'
 import { toast } from '../../lib/toast.js'
 
@@ -72,7 +72,7 @@ export function changeLimits({ name, limits: current }) {
       for (const { field, isBytes } of changed) update[field] = await parse(values[field], isBytes)
       await call('NamespaceService/SetLimits', { name, limits: update })
       toast(`Changed the limits of ${name}.`,
-        shell('atoll', 'volume', 'limits', name, changed.flatMap(({ field, flag }) => [flag, values[field].trim() || 'none'])))
+        atoll('volume limits', [name], changed.flatMap(({ field, flag }) => [flag, values[field].trim() || 'none'])))
     },
   })
 }

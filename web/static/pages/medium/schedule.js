@@ -1,7 +1,7 @@
 // The rules by which a medium's versions are taken and expired, such as "hourly=24,every=15m:8".
 import { call, UserError } from '../../lib/api.js'
 import { ask } from '../../lib/dialog.js'
-import { shell } from '../../lib/format.js'
+import { atoll } from '../../lib/format.js'
 import { toast } from '../../lib/toast.js'
 
 const periods = ['hourly', 'daily', 'weekly', 'monthly', 'yearly']
@@ -46,7 +46,7 @@ export function changeSchedule({ name, schedule: current }) {
       const intervals = values.every.split(',').map(rule => ['every', rule.trim()]).filter(([, rule]) => rule)
       const schedule = [...counted, ...intervals].map(rule => rule.join('=')).join(',')
       await call('VersionService/SetSchedule', { name, schedule })
-      toast(`Changed the schedule of ${name}.`, shell('atoll', 'schedule', name, schedule || 'none'))
+      toast(`Changed the schedule of ${name}.`, atoll('schedule', [name, schedule || 'none']))
     },
   })
 }

@@ -1,7 +1,7 @@
 // What can be done with one version. Calls name it by its number, because its name can change.
 import { call } from '../../lib/api.js'
 import { ask } from '../../lib/dialog.js'
-import { shell } from '../../lib/format.js'
+import { atoll } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { toast } from '../../lib/toast.js'
 import { confirmIdentity } from '../media/identity.js'
@@ -21,7 +21,7 @@ export const restore = target => ask({
   run: async () => {
     await confirmIdentity({ id: target.version.mediumId, name: target.medium })
     const { saved } = await call('VersionService/RestoreVersion', { name: byNumber(target), backup: true })
-    toast(`Restored ${target.fullName}.${saved ? ` The state before is version ${saved.number}.` : ''}`, shell('atoll', 'restore', target.fullName))
+    toast(`Restored ${target.fullName}.${saved ? ` The state before is version ${saved.number}.` : ''}`, atoll('restore', [target.fullName]))
   },
 })
 
@@ -33,7 +33,7 @@ export const clone = target => ask({
   fields: [{ name: 'name', label: 'Name of the clone' }],
   run: async values => {
     const { name } = await call('VersionService/CloneVersion', { source: byNumber(target), name: values.name.trim() })
-    toast(`Created ${name}.`, shell('atoll', 'clone', target.fullName, name))
+    toast(`Created ${name}.`, atoll('clone', [target.fullName, name]))
     location.hash = mediumLink(name)
   },
 })
@@ -55,7 +55,7 @@ export const describe = target => ask({
 /** @type {VersionAction} */
 export async function release(target) {
   await call('VersionService/ReleaseVersion', { name: byNumber(target) })
-  toast(`${target.medium}@release now means ${target.fullName}.`, shell('atoll', 'release', target.fullName))
+  toast(`${target.medium}@release now means ${target.fullName}.`, atoll('release', [target.fullName]))
   return true
 }
 
@@ -63,7 +63,7 @@ export async function release(target) {
 export async function toggleProtection(target) {
   const protect = !target.version.protected
   await call('VersionService/UpdateVersion', { name: byNumber(target), protected: protect })
-  toast(`${target.fullName} ${protect ? 'cannot' : 'can'} be deleted now.`, shell('atoll', protect ? 'protect' : 'unprotect', target.fullName))
+  toast(`${target.fullName} ${protect ? 'cannot' : 'can'} be deleted now.`, atoll(protect ? 'protect' : 'unprotect', [target.fullName]))
   return true
 }
 
@@ -76,6 +76,6 @@ export const remove = target => ask({
   run: async () => {
     await confirmIdentity({ id: target.version.mediumId, name: target.medium })
     await call('VersionService/DeleteVersion', { name: byNumber(target) })
-    toast(`Deleted ${target.fullName}.`, shell('atoll', 'rm', target.fullName))
+    toast(`Deleted ${target.fullName}.`, atoll('rm', [target.fullName]))
   },
 })

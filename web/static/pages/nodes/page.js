@@ -4,13 +4,19 @@ import { add, h, update } from '../../lib/dom.js'
 import { bytes, duration, plural, seconds } from '../../lib/format.js'
 import { menu } from '../../lib/menu.js'
 import { poll } from '../../lib/poll.js'
+import { problemList } from '../../lib/problems.js'
+import { fetchStatus } from '../../lib/status.js'
 import { bar, button, card, pageHead, pill, when } from '../../lib/widgets.js'
 import { addDisk, addMachine, nodeActions } from './actions.js'
+import { hostActions, problemControl } from './hosts.js'
 import { nodeRepair, repairProgress } from './repair.js'
 
 /** @typedef {import('./types.js').StorageNode} StorageNode */
 /** @typedef {import('./types.js').Server} Server */
 /** @typedef {import('../../lib/dom.js').Child} Child */
+
+// The page repeats these problems, which are about work on hosts and nodes.
+const noticeCodes = ['repair-stalled', 'host-maintenance', 'finalize-due', 'upgrade-unfinished']
 
 /**
  * A node that is down reports no space, so it gets no bar.
@@ -23,7 +29,7 @@ function space(node) {
     return [
       h('div', {}, node.up ? 'No report yet' : 'Not answering'),
       node.downSince && h('div', { class: 'soft' }, 'Last seen ', when(node.downSince)),
-      h('div', { class: 'soft' }, `Member of ${plural(node.copysets ?? 0, 'copyset')}`),
+      h('div', { class: 'soft' }, node.copysets ? 'Not replaced yet' : 'No data depends on it'),
     ]
   }
   const free = Number(node.freeBytes ?? 0)
@@ -46,7 +52,7 @@ function disk(node, all, actions) {
   const drained = node.state === 'draining' && !node.copysets
   const tone = !node.up ? 'bad' : node.condition === 'up' ? 'ok' : 'warn'
   return h('li', { class: node.up ? 'disk' : 'disk down', 'data-node': node.id },
-    h('header', {}, h('b', {}, `Node ${node.id}`), pill(drained ? 'drained' : node.condition, tone), actions),
+    h('header', {}, h('b', {}, `Node ${node.id}`), pill(drained ? 'drained' : node.condition, tone), node.diskClass && pill(node.diskClass), actions),
     ...space(node),
     node.errors && h('div', { class: 'bad' }, plural(Number(node.errors), 'I/O error')),
     nodeRepair(node, all),
@@ -68,15 +74,16 @@ function serverLine({ api, roles = [], version, started, media, answering }) {
  * @param {Server[]} servers on it
  * @param {StorageNode[]} nodes on it
  * @param {(node: StorageNode) => HTMLElement} draw
+ * @param {Child} controls
  * @returns {HTMLElement}
  */
-function hostCard(host, servers, nodes, draw) {
+function hostCard(host, servers, nodes, draw, controls) {
   const rack = nodes.find(node => node.rack)?.rack
   const up = nodes.filter(node => node.up).length
   const summary = servers.length === 0 ? pill('no server running', 'bad')
     : nodes.length === 0 ? pill('no disks') : pill(`${up} of ${plural(nodes.length, 'disk')} up`, up === nodes.length ? 'ok' : 'warn')
   return h('section', { class: nodes.length > 2 ? 'card host wide' : 'card host' },
-    h('header', { class: 'head' }, h('h2', { class: 'grow' }, host), rack && pill(`rack ${rack}`), summary),
+    h('header', { class: 'head' }, h('h2', { class: 'grow' }, host), rack && pill(`rack ${rack}`), summary, controls),
     servers.map(serverLine),
     nodes.length > 0 && h('ul', { class: 'disks' }, nodes.map(draw)))
 }
@@ -96,17 +103,23 @@ export async function nodesPage({ root, signal }) {
   const actions = (/** @type {number} */ id) => menu(`node ${id}`, () =>
     all.filter(node => node.id === id).flatMap(node => nodeActions(node, all, !!status.demo, refresh)))
 
+  const inMaintenance = (/** @type {string} */ host) => !!status.problems?.some(({ code, object }) => code === 'host-maintenance' && object === host)
+  const hostControls = (/** @type {string} */ host) =>
+    [inMaintenance(host) && pill('in maintenance', 'accent'), menu(`host ${host}`, () => hostActions(host, inMaintenance(host), refresh))]
+
   refresh = await poll(3, signal, async () => {
-    const [answer, list] = await Promise.all([call('ClusterService/GetStatus', {}, signal), call('ClusterService/ListNodes', {}, signal)])
+    const [answer, list] = await Promise.all([fetchStatus(signal), call('ClusterService/ListNodes', {}, signal)])
     status = answer
     all = /** @type {StorageNode[]} */ (list.nodes ?? []).filter(node => node.state !== 'removed')
     const servers = status.processes ?? []
     const place = (/** @type {string} */ host) => `${all.find(node => node.host === host)?.rack ?? ''} ${host}`
     const hosts = [...new Set([...all, ...servers].map(({ host }) => host))].sort((a, b) => place(a).localeCompare(place(b), undefined, { numeric: true }))
-    repair.hidden = !status.repair
-    update(repair, status.repair && repairProgress(status.repair))
+    const notices = status.problems?.filter(({ code }) => noticeCodes.includes(code)) ?? []
+    repair.hidden = !status.repair && notices.length === 0 && !status.stale
+    update(repair, status.stale && h('p', { class: 'bad' }, 'The hosts are shown as this server last knew them, before it lost its quorum.'),
+      problemList(notices, problem => problemControl(problem, () => refresh())), status.repair && repairProgress(status.repair))
     update(map, hosts.map(host => hostCard(host, servers.filter(server => server.host === host), all.filter(node => node.host === host),
-      node => disk(node, all, actions(node.id)))))
+      node => disk(node, all, actions(node.id)), hostControls(host))))
   })
   add(root, pageHead('Nodes',
     answering()?.roles?.includes('node') && button('Add a disk…', () => addDisk(answering()?.host ?? 'this server', !!status.demo, refresh)),

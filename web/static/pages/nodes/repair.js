@@ -1,6 +1,6 @@
 // Shows data that is being copied between nodes.
 import { h } from '../../lib/dom.js'
-import { bytes, duration, plural, seconds } from '../../lib/format.js'
+import { bytes, duration, seconds } from '../../lib/format.js'
 import { bar } from '../../lib/widgets.js'
 
 /** @type {Record<string, string>} by the reason of a move */
@@ -14,8 +14,8 @@ const reasons = { lost: 'which is lost', errors: 'which has errors', drain: 'whi
 export function repairProgress({ moves, lost, stuck, bytes: left, rate, left: time }) {
   const details = [left && `${bytes(left)} left`, rate && `${bytes(rate)}/s`, time && `about ${duration(Math.max(1, seconds(time)))}`].filter(Boolean)
   return h('div', { class: 'repair' },
-    !!moves && h('p', {}, h('b', {}, lost ? 'Repair in progress: ' : 'Moving data: '), [plural(moves, 'copyset'), ...details].join(', ')),
-    !!stuck && h('p', {}, h('b', {}, 'Repair waits for a node: '), `none can take over ${plural(stuck, 'copyset')}`))
+    !!moves && h('p', {}, h('b', {}, lost ? 'Repair in progress: ' : 'Moving data: '), details.join(', ') || 'finding what to copy'),
+    !!stuck && h('p', {}, h('b', {}, 'Repair waits for a node: '), 'none can take the missing replicas. Bring one back, or add one.'))
 }
 
 /**
@@ -31,8 +31,8 @@ export function nodeRepair(node, all) {
   const total = done + Number(copyBytes ?? 0)
   return (incoming.length > 0 || receivers.length > 0) && h('div', { class: 'moves' },
     receivers.length > 0 && h('div', {}, `→ Being replaced by ${receivers.length === 1 ? 'node' : 'nodes'} ${receivers.join(', ')}`),
-    incoming.map(({ from, reason, copysets }) => h('div', {},
-      from ? `← ${plural(copysets, 'copyset')} of node ${from}, ${reasons[reason] ?? reason}` : `← ${plural(copysets, 'copyset')}, as a further replica`)),
+    incoming.map(({ from, reason }) => h('div', {},
+      from ? `← Data of node ${from}, ${reasons[reason] ?? reason}` : '← Data that lacks a replica')),
     incoming.length > 0 && total > 0 && [
       bar([done / total, 'ok']),
       h('div', { class: 'soft' }, `${bytes(done)} of ${bytes(total)} copied`, copyRate && `, ${bytes(copyRate)}/s`),

@@ -20,7 +20,14 @@
  * @property {string} health
  * @property {string} version
  * @property {import('../../lib/problems.js').Problem[]} [problems]
+ * @property {import('../../lib/problems.js').Problem[]} [causes]
+ * @property {string} [durability]
+ * @property {string} [availability]
  * @property {Server[]} [processes]
+ * @property {number} [serversTotal]
+ * @property {string} [rawUsedBytes]
+ * @property {string} [rawOtherBytes]
+ * @property {Array<{name: string, nodesUp?: number, nodesTotal?: number, usableFreeBytes?: string}>} [classes]
  * @property {Repair} [repair]
  * @property {number} [nodesUp]
  * @property {number} [nodesTotal]
@@ -41,6 +48,7 @@
  * @property {boolean} [up]
  * @property {string} [rack]
  * @property {string} [path]
+ * @property {string} [diskClass]
  * @property {string} [totalBytes]
  * @property {string} [freeBytes]
  * @property {number} [segments]

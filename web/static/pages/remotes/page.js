@@ -2,7 +2,7 @@
 import { call } from '../../lib/api.js'
 import { copyCondition } from '../../lib/copies.js'
 import { add, h, update } from '../../lib/dom.js'
-import { bytes, duration, plural, seconds, shell } from '../../lib/format.js'
+import { atoll, bytes, duration, plural, seconds } from '../../lib/format.js'
 import { mediumLink, remoteLink } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
 import { poller } from '../../lib/poll.js'
@@ -42,7 +42,7 @@ function remoteCard(remote, { media = 0, overdue = 0 }, refresh) {
 /** @param {CopyState} copy */
 async function copyNow({ medium, remote }) {
   await call('RemoteService/CopyToRemote', { remote, media: [medium] })
-  toast(`Started a copy of ${medium} to ${remote}.`, shell('atoll', 'remote', 'copy', remote, medium))
+  toast(`Started a copy of ${medium} to ${remote}.`, atoll('remote copy', [remote, medium]))
 }
 
 /** @type {import('../../lib/types.js').Page} */
