@@ -52,7 +52,6 @@ func (*degradedServer) Status(context.Context) (*atollv1.GetStatusResponse, erro
 		Health: "degraded", Problems: effects, Causes: []*atollv1.Problem{{Code: "server-down", Text: "server h3 is down", Fix: "start it", Consequences: effects}},
 		Durability: "nothing is lost", Availability: "all media work", NodesUp: 2, NodesTotal: 3, DefaultReplicas: 3,
 		RawTotalBytes: 60 << 30, RawUsedBytes: 30 << 30, RawOtherBytes: 29 << 30, UsableTotalBytes: 20 << 30, UsableFreeBytes: 10 << 30,
-		Classes: []*atollv1.ClassSpace{{Name: "hdd"}, {Name: "ssd", NodesUp: 1, NodesTotal: 2, UsableFreeBytes: 1 << 30}},
 	}, nil
 }
 
@@ -70,7 +69,7 @@ func TestCausesInCommands(t *testing.T) {
 	const cause = " server h3 is down\n    · node 3 is down\n    · its controller is down\n    → start it\n"
 	for args, texts := range map[string][]string{
 		"status": {"  -" + cause + "data       nothing is lost\nservice    all media work\n",
-			"15 GiB free of 30 GiB at 2 of 3 replicas", "1 GiB used by media, 29 GiB by other files", "class      ssd: 1 GiB usable"},
+			"15 GiB free of 30 GiB at 2 of 3 replicas", "1 GiB used by media, 29 GiB by other files"},
 		"doctor":    {"\n!" + cause + "✓ a disk is fast\n"},
 		"volume ls": {" HEALTH\n", " healthy\n", " degraded\n"},
 	} {

@@ -74,12 +74,6 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	} else { // an older server does not tell these apart
 		fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.Size(s.RawFreeBytes), a.Size(s.RawTotalBytes))
 	}
-	for _, c := range s.Classes {
-		if len(s.Classes) > 1 { // The only class would repeat the lines above.
-			a.Wrapped("class      ", fmt.Sprintf("%s: %s usable, %s free of %s raw, %d of %s up",
-				c.Name, a.Size(c.UsableFreeBytes), a.Size(c.RawFreeBytes), a.Size(c.RawTotalBytes), c.NodesUp, count(int(c.NodesTotal), "node")))
-		}
-	}
 	if r := s.Repair; r != nil {
 		a.Wrapped("repair     ", a.repairText(r))
 	}
