@@ -659,7 +659,7 @@ func (s *Membership) server(name string) (catalog.Process, error) {
 // lease ends, so departing waits that long for one that accepts no connection.
 func (s *Membership) departing(ctx context.Context, list []*atollv1.Controller, name string) (*atollv1.Controller, error) {
 	for end := time.Now().Add(3 * atoll.LeaseTTL); ; {
-		old, err := findController(list, name)
+		old, err := findController(s.cat.State(), list, name)
 		if err != nil || !old.Up || old.Id == s.home.ID() || time.Now().After(end) || answers(ctx, old.Address) {
 			return old, err
 		}
@@ -675,10 +675,10 @@ func (s *Membership) departing(ctx context.Context, list []*atollv1.Controller, 
 }
 
 // findController finds a controller, up or not.
-func findController(list []*atollv1.Controller, name string) (*atollv1.Controller, error) {
+func findController(st *catalog.State, list []*atollv1.Controller, name string) (*atollv1.Controller, error) {
 	var found []*atollv1.Controller
 	for _, c := range list {
-		if name != "" && (c.Id == name || c.Api == name || c.Host == name || c.Address == name) {
+		if name != "" && (c.Id == name || c.Api == name || cmp.Or(c.Host, st.ServerHost(c.Id)) == name || c.Address == name) {
 			found = append(found, c)
 		}
 	}
