@@ -21,6 +21,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
 	"go.etcd.io/etcd/server/v3/lease"
+	"google.golang.org/grpc"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
@@ -435,6 +436,7 @@ func etcdConfig(opts EtcdOptions, quiet *atomic.Bool) (*embed.Config, error) {
 	cfg.Dir, cfg.Name = filepath.Join(opts.Dir, "member"), opts.Name
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zapLogger(opts.Log, quiet))
 	cfg.EnableGRPCGateway = false
+	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainUnaryInterceptor(guardStatus)}
 	cfg.QuotaBackendBytes, cfg.MaxRequestBytes = cmp.Or(opts.Quota, etcdQuota), etcdRequest
 	cfg.WarningApplyDuration, cfg.WarningUnaryRequestDuration = time.Second, 2*time.Second
 	cfg.SnapshotCatchUpEntries = catchUpEntries

@@ -18,6 +18,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -341,6 +343,11 @@ func TestEtcdMembers(t *testing.T) {
 		}
 	}
 	mustTxn(t, one.KV(), Txn{Then: []Op{{Key: "/a", Value: []byte("3")}}})
+	// A member can be asked for its status in the moment between its removal and its stop.
+	three.e.Server.Cluster().(*membership.RaftCluster).RemoveMember(three.e.Server.MemberID(), membership.ApplyBoth)
+	if _, err := three.KV().Status(ctx); !errors.Is(err, atoll.ErrUnavailable) {
+		t.Errorf("the status of a removed member: %v", err)
+	}
 	if err := three.Close(); err != nil {
 		t.Fatal(err)
 	}

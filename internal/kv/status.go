@@ -10,6 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // These are etcd's alarms. While one is raised, etcd refuses writes.
@@ -55,11 +58,27 @@ func (e *Etcd) Status(ctx context.Context) (EtcdStatus, error) {
 	return st, nil
 }
 
-func (e *Etcd) memberStatus(ctx context.Context, c *clientv3.Client) (EtcdStatus, error) {
+// survivingRemoval turns a panic into *err. etcd's Status panics at a member that has just been removed
+// (RaftCluster.IsLocalMemberLearner), and releases its lock as it does. The caller defers this function.
+func survivingRemoval(err *error) {
+	if cause := recover(); cause != nil {
+		*err = fmt.Errorf("%v: %w", cause, atoll.ErrUnavailable)
+	}
+}
+
+// guardStatus applies survivingRemoval to the Status calls of other servers.
+func guardStatus(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (_ any, err error) {
+	if _, is := req.(*pb.StatusRequest); is {
+		defer survivingRemoval(&err)
+	}
+	return next(ctx, req)
+}
+
+func (e *Etcd) memberStatus(ctx context.Context, c *clientv3.Client) (_ EtcdStatus, err error) {
+	defer survivingRemoval(&err)
 	ctx, done := context.WithTimeout(ctx, statusTimeout)
 	defer done()
 	var resp *clientv3.StatusResponse
-	var err error
 	if conn := c.ActiveConnection(); conn == nil {
 		resp, err = c.Status(ctx, "")
 	} else { // Unlike the client's call, this one reports why there is no connection.
