@@ -25,6 +25,7 @@ func Causes(st *catalog.State, problems []catalog.Problem, media *MediaCount) []
 	t := &tree{st: st, rest: slices.Clone(problems)}
 	t.servers()
 	t.disks()
+	t.waits()
 	t.network()
 	t.redundancy(media)
 	for _, p := range t.rest {
@@ -235,6 +236,19 @@ func (t *tree) missingDisk(n catalog.Node) *Cause {
 	c := t.add(t.rest[i])
 	t.rest = slices.Delete(t.rest, i, i+1)
 	return c
+}
+
+// waits puts each repair that waits for a node beneath the cause of that node's absence.
+func (t *tree) waits() {
+	for _, id := range sortedNodes(t.st) {
+		h := t.st.Nodes[id].Report.Healing
+		if h == nil {
+			continue
+		}
+		if i := slices.IndexFunc(t.causes, func(c *Cause) bool { return slices.Contains(t.nodes[c], h.Stall.Silent) }); i >= 0 {
+			t.causes[i].explain(t.take(func(p catalog.Problem) bool { return p.Code == "repair-stalled" && p.Object == "node "+id.String() })...)
+		}
+	}
 }
 
 // network adds one cause for all broken links. Each end of a link reports it, once for each port.

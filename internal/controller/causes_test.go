@@ -97,6 +97,12 @@ func reportsOf(change func(*catalog.NodeReport), ids ...atoll.NodeID) edit {
 	}
 }
 
+func failsWrites(r *catalog.NodeReport) { r.ReadOnly = true }
+
+func waitsForNode3(r *catalog.NodeReport) {
+	r.Healing = &catalog.Healing{Stall: catalog.Stall{Segments: 1, Waits: true, Silent: 3}}
+}
+
 func fills(ids ...atoll.NodeID) edit {
 	return reportsOf(func(r *catalog.NodeReport) { r.Full = true }, ids...)
 }
@@ -117,6 +123,8 @@ func TestCauses(t *testing.T) {
 		{"healthy", nil, ""},
 		{"a dead server", []edit{serverDies(3), controllerMissed(3), defective(catalog.DefectIncomplete, 1, 9), func(st *catalog.State) { clear(st.Leaders) }},
 			"degraded server h3 is down [node-down controller-down no-leader too-few-nodes replicas-missing]"},
+		{"a repair waits for a dead server", []edit{serverDies(3), reportsOf(waitsForNode3, 1)},
+			"degraded server h3 is down [node-down repair-stalled too-few-nodes replicas-missing]"},
 		{"a server that is back", []edit{controllerMissed(3)}, ""},
 		{"a dead controller without disks", []edit{controllerMissed(4), func(st *catalog.State) {
 			st.Certificates["server/"+memberID(4)] = catalog.Certificate{Server: memberID(4), Host: "h4"}
@@ -188,6 +196,10 @@ func TestDurabilityAndAvailability(t *testing.T) {
 		{nil, three[:1], nil, "nothing is lost, nor would be if any 2 nodes failed", all + " while server h1 runs"},
 		{[]edit{serverDies(3)}, three, nil, "nothing is lost, nor would be if any one more node failed", all + " while servers h1 and h2 run"},
 		{[]edit{linkCut(1, 2), defective(catalog.DefectIncomplete, 1, 1)}, three, nil, "nothing is lost, but some data has fewer replicas than wanted", all},
+		{[]edit{reportsOf(failsWrites, 3)}, nil, nil, "nothing is lost, nor would be if any one more node failed", all},
+		{[]edit{serverDies(3), reportsOf(waitsForNode3, 1)}, nil, nil, "nothing is lost, nor would be if any one more node failed", all},
+		{[]edit{reports(1, catalog.Problem{Code: string(catalog.MirrorNoSource), Severity: degraded})}, nil, nil,
+			"nothing is lost, nor would be if any 2 nodes failed", "the media of a mirror are read-only"},
 		{[]edit{coded, diskDies(3)}, nil, nil, "nothing is lost, but some data has no redundancy", all},
 		{[]edit{diskDies(1), diskDies(2), diskDies(3)}, three, &MediaCount{Total: 5, Critical: 4},
 			"nothing is lost if the missing nodes come back with their disks", "4 of 5 media cannot be used in full; writes fail"},
@@ -232,6 +244,16 @@ func TestMediaJudge(t *testing.T) {
 	if got := NewMediaJudge(edited(servers(3), serverDies(3))).Judge(MediumFacts{Replicas: 3, Partial: true}); got != (Verdict{Grade: Degraded, Short: true}) {
 		t.Errorf("with every copyset short: %+v", got)
 	}
+	if got := NewMediaJudge(edited(servers(3), reportsOf(failsWrites, 3))).Judge(MediumFacts{Replicas: 3, Copysets: on(1, 0)}); got.Grade != Degraded {
+		t.Errorf("on a failed disk: %+v", got)
+	}
+	if got := NewMediaJudge(st).Judge(MediumFacts{Replicas: 2, Partial: true, Clone: true}); got.Grade != Degraded {
+		t.Errorf("a clone with another number of replicas: %+v", got)
+	}
+	counted := catalog.Problem{Code: "medium-failed", Severity: critical, Object: "on h1"}
+	if got := NewMediaJudge(edited(servers(3), reports(1, counted))).Judge(MediumFacts{Replicas: 3}); got.Grade != "" {
+		t.Errorf("while a server only counts its failed media: %+v", got)
+	}
 }
 
 // Events say "resolved" when a problem is over, and not when it has only left the list.
@@ -245,6 +267,11 @@ func TestResolvedOnlyWhenItIs(t *testing.T) {
 		want     string
 	}{
 		{"a server is back", []edit{serverDies(3), controllerMissed(3)}, []edit{controllerMissed(3), defective(incomplete, 1, 3)}, "server h3 is down"},
+		{"its node is removed instead", []edit{serverDies(3)}, []edit{serverDies(3), func(st *catalog.State) {
+			n := st.Nodes[3]
+			n.State = catalog.NodeRemoved
+			st.Nodes[3] = n
+		}}, ""},
 		{"its media are repaired", []edit{defective(incomplete, 1, 3)}, nil, "some data has fewer replicas than wanted"},
 		{"some of them are", []edit{defective(incomplete, 1, 9)}, []edit{defective(incomplete, 5, 9)}, ""},
 		{"a medium becomes idle while a server is down", []edit{serverDies(3), defective(incomplete, 1, 1)}, []edit{serverDies(3)}, ""},

@@ -45,7 +45,11 @@ func Events(old, now *catalog.State) []catalog.Event {
 	}
 	for id, p := range old.Processes {
 		if _, is := now.Processes[id]; !is {
-			add("server", "", p.Host, "server stopped or its lease expired (%s, pid %d)", p.API, p.PID)
+			level := "warn"
+			if down[p.Host] != nil { // The cause "server-down" is the warning.
+				level = ""
+			}
+			add("server", level, p.Host, "server stopped or its lease expired (%s, pid %d)", p.API, p.PID)
 		}
 	}
 	out = append(out, moveEvents(old, now)...)
@@ -116,8 +120,8 @@ func resolved(c Cause, old, now *catalog.State, causes []Cause) bool {
 			return false
 		}
 	}
-	if c.Code == "server-down" && anyProcess(now, func(p catalog.Process) bool { return p.Host == c.Object }) {
-		return true
+	if c.Code == "server-down" {
+		return anyProcess(now, func(p catalog.Process) bool { return p.Host == c.Object })
 	}
 	for key, d := range old.Defects {
 		if _, stays := now.Defects[key]; string(key.Code) == c.Code && (!c.Private || defectProblem(key.Code, d).Object == c.Object) && stays {

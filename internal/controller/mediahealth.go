@@ -11,15 +11,16 @@ type MediumFacts struct {
 	Name     string
 	Replicas int
 	Coded    bool
+	Clone    bool // It may share data that has another redundancy.
 	Copysets []catalog.CopysetUse
 	Partial  bool // It may have data on other copysets too.
 }
 
 // Verdict is how well one medium is.
 type Verdict struct {
-	Grade   Grade
-	Short   bool // Some of its data lacks replicas.
-	Guessed bool // Short is set only because its data may be on the nodes that are missing.
+	Grade   Grade // It is empty if the medium may be among those that a server counts as failed.
+	Short   bool  // Some of its data lacks replicas.
+	Guessed bool  // Short is set only because its data may be on the nodes that are missing.
 }
 
 // MediaCount sums up verdicts.
@@ -44,6 +45,7 @@ type MediaJudge struct {
 	State  *catalog.State
 	sizes  map[int]setCount
 	failed map[string]bool // Servers report that the media with these names cannot be used.
+	more   bool            // Some server has more such media than it names.
 }
 
 // setCount counts the copysets of one size, those that lack a member, and those that lack all.
@@ -53,11 +55,11 @@ type setCount struct{ all, short, unreadable int }
 func NewMediaJudge(st *catalog.State) *MediaJudge {
 	j := &MediaJudge{State: st, sizes: map[int]setCount{}, failed: map[string]bool{}}
 	for _, set := range st.Copysets {
-		count, good := j.sizes[len(set.Nodes)], readableMembers(st, set)
-		if count.all++; good < len(set.Nodes) {
+		count := j.sizes[len(set.Nodes)]
+		if count.all++; soundMembers(st, set) < len(set.Nodes) {
 			count.short++
 		}
-		if good == 0 {
+		if readableMembers(st, set) == 0 {
 			count.unreadable++
 		}
 		j.sizes[len(set.Nodes)] = count
@@ -65,7 +67,7 @@ func NewMediaJudge(st *catalog.State) *MediaJudge {
 	for _, process := range st.Processes {
 		for _, p := range process.Problems {
 			if isMediumDown(p) {
-				j.failed[p.Object] = true
+				j.failed[p.Object], j.more = true, j.more || countsMediaDown(p)
 			}
 		}
 	}
@@ -75,6 +77,9 @@ func NewMediaJudge(st *catalog.State) *MediaJudge {
 func isMediumDown(p catalog.Problem) bool {
 	return hasCode("medium-failed", "medium-stalled", "key-missing")(p)
 }
+
+// countsMediaDown reports whether a problem counts failed media instead of naming one.
+func countsMediaDown(p catalog.Problem) bool { return isMediumDown(p) && !p.Private }
 
 // Judge grades a medium.
 func (j *MediaJudge) Judge(m MediumFacts) Verdict {
@@ -90,7 +95,7 @@ func (j *MediaJudge) Judge(m MediumFacts) Verdict {
 		if use.Data > 0 {
 			wanted = len(set.Nodes)
 		}
-		v.Short = v.Short || known && good < wanted
+		v.Short = v.Short || known && soundMembers(j.State, set) < wanted
 		unusable = unusable || known && good < max(1, use.Data)
 	}
 	if m.Partial {
@@ -98,7 +103,7 @@ func (j *MediaJudge) Judge(m MediumFacts) Verdict {
 		v.Short = v.Short || own.all > 0 && own.short == own.all
 		unusable = unusable || own.all > 0 && own.unreadable == own.all
 		for size, count := range j.sizes {
-			if !v.Short && count.short > 0 && (size == m.Replicas || m.Coded) {
+			if !v.Short && count.short > 0 && (size == m.Replicas || m.Coded || m.Clone) {
 				v.Short, v.Guessed = true, true
 			}
 		}
@@ -107,6 +112,8 @@ func (j *MediaJudge) Judge(m MediumFacts) Verdict {
 		v.Grade = Critical
 	} else if v.Short || has(catalog.DefectInconsistent) {
 		v.Grade = Degraded
+	} else if j.more {
+		v.Grade = ""
 	}
 	return v
 }

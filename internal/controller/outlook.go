@@ -25,7 +25,7 @@ func Durability(st *catalog.State, problems []catalog.Problem) string {
 		kept := slices.DeleteFunc(slices.Clone(set.Nodes), func(id atoll.NodeID) bool { return st.Nodes[id].State == catalog.NodeRemoved })
 		removed = removed || len(kept) < needs(st, set)
 		if st.Copies[len(set.Nodes)] || st.DataShards(len(set.Nodes)) > 0 {
-			spare = min(spare, readableMembers(st, set)-needs(st, set))
+			spare = min(spare, soundMembers(st, set)-needs(st, set))
 		}
 	}
 	switch {
@@ -39,7 +39,7 @@ func Durability(st *catalog.State, problems []catalog.Problem) string {
 		return "nothing is lost if the missing nodes come back with their disks"
 	case has("catalog-no-quorum"):
 		return "nothing is lost if the missing servers come back with their disks"
-	case has(nodeDamaged.code, "repair-stalled", string(catalog.DefectInconsistent), "catalog-corrupt", "medium-failed"):
+	case copyFails(st), has(nodeDamaged.code, string(catalog.DefectInconsistent), "catalog-corrupt", "medium-failed"):
 		return `no loss is known, but some data is in question: "atoll verify" checks it`
 	case has("replicas-missing", string(catalog.DefectIncomplete)):
 		return "nothing is lost, but " + textShort
@@ -49,10 +49,30 @@ func Durability(st *catalog.State, problems []catalog.Problem) string {
 		return "nothing is lost, but some data has no redundancy"
 	}
 	more := ""
-	if has(nodeDown.code, nodeSilent.code) {
+	if has(nodeDown.code, nodeSilent.code, nodeReadOnly.code) {
 		more = " more"
 	}
 	return fmt.Sprintf("nothing is lost, nor would be if any %s%s %s failed", plural(spare, "one", fmt.Sprint(spare)), more, plural(spare, "node", "nodes"))
+}
+
+// soundMembers counts the members of a set that can be read and whose disks have not failed.
+func soundMembers(st *catalog.State, set catalog.Copyset) (n int) {
+	for _, id := range set.Nodes {
+		if node := st.Nodes[id]; readable(node) && !node.Report.ReadOnly {
+			n++
+		}
+	}
+	return n
+}
+
+// copyFails reports whether repair cannot copy some data. A repair that only waits says nothing about the data.
+func copyFails(st *catalog.State) bool {
+	for _, n := range st.Nodes {
+		if h := n.Report.Healing; h != nil && h.Stall.Segments > 0 && !h.Stall.Waits {
+			return true
+		}
+	}
+	return false
 }
 
 // Availability says in words what clients can do now, and which servers that depends on. voters are as in
@@ -71,7 +91,7 @@ func Availability(st *catalog.State, problems []catalog.Problem, voters []string
 	switch {
 	case media != nil && media.Critical > 0:
 		text := fmt.Sprintf("%d of %d %s cannot be used in full", media.Critical, media.Total, plural(media.Total, "medium", "media"))
-		if media.Guessed > 0 {
+		if media.Guessed > 0 || slices.ContainsFunc(problems, countsMediaDown) {
 			text = "at least " + text
 		}
 		limits = append(limits, text)
@@ -85,6 +105,9 @@ func Availability(st *catalog.State, problems []catalog.Problem, voters []string
 		limits = append(limits, "writes of new data fail for lack of space")
 	case slices.ContainsFunc(problems, func(p catalog.Problem) bool { return p.Code == "class-full" && p.Severity == critical }):
 		limits = append(limits, "writes of new data fail for the media of a full class")
+	}
+	if has(string(catalog.MirrorNoSource)) {
+		limits = append(limits, "the media of a mirror are read-only")
 	}
 	if len(limits) > 0 {
 		return strings.Join(limits, "; ")

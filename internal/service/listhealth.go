@@ -24,13 +24,13 @@ func (b *Backend) mediaJudge() *controller.MediaJudge {
 
 // factsOf returns what a medium's record says, with the copysets that its handle or else its head has. Either may be nil.
 func factsOf(r catalog.Medium, open *mediaset.Handle, h *catalog.Head) controller.MediumFacts {
-	m := controller.MediumFacts{ID: r.ID, Name: r.Name, Replicas: r.Policy.Replicas, Coded: r.Policy.IsCoded()}
+	m := controller.MediumFacts{ID: r.ID, Name: r.Name, Replicas: r.Policy.Replicas, Coded: r.Policy.IsCoded(), Clone: r.Parent != nil}
 	if open != nil {
 		m.Copysets = open.Medium().Copysets()
 	} else if h != nil {
 		m.Copysets = idleCopysets(*h)
 	}
-	m.Partial = m.Copysets == nil || r.Parent != nil
+	m.Partial = m.Copysets == nil || m.Clone
 	return m
 }
 
@@ -49,7 +49,8 @@ func idleCopysets(h catalog.Head) []catalog.CopysetUse {
 func (b *Backend) addIdleHealth(v *atollv1.Volume, h catalog.Head) {
 	if sets := idleCopysets(h); sets != nil {
 		v.Health = string(b.mediaJudge().Judge(controller.MediumFacts{
-			ID: h.Medium, Name: v.Name, Replicas: int(v.Replicas), Coded: strings.HasPrefix(v.Redundancy, "ec="), Copysets: sets, Partial: v.Parent != "",
+			ID: h.Medium, Name: v.Name, Replicas: int(v.Replicas), Coded: strings.HasPrefix(v.Redundancy, "ec="), Copysets: sets,
+			Partial: v.Parent != "", Clone: v.Parent != "",
 		}).Grade)
 	}
 }
