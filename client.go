@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/failover"
@@ -124,13 +126,16 @@ type VolumeInfo struct {
 	Release     uint64 // number of the released version, 0 if there is none
 	URLs        []string
 	Properties  map[string]string
+
+	Class, ColdClass string // These fields are as in CreateOptions.
+	ColdAfter        time.Duration
 }
 
 func volumeInfo(v *atollv1.Volume) VolumeInfo {
 	return VolumeInfo{
 		Name: v.Name, Size: v.SizeBytes, Replicas: int(v.Replicas), Cache: v.Cache, Owner: v.Owner, Description: v.Description,
 		Created: v.Created.AsTime(), Parent: v.Parent, Versions: int(v.GetVersions()), Last: v.GetLast(), Release: v.GetRelease(),
-		URLs: v.Urls, Properties: v.Properties,
+		URLs: v.Urls, Properties: v.Properties, Class: v.DiskClass, ColdClass: v.ColdClass, ColdAfter: v.ColdAfter.AsDuration(),
 	}
 }
 
@@ -141,6 +146,10 @@ type CreateOptions struct {
 	Description string
 	Owner       string
 	Properties  map[string]string // free
+
+	Class     string        // Class is the disk class that takes the writes, or empty for any.
+	ColdClass string        // ColdClass is the disk class that takes sealed data, or empty for none.
+	ColdAfter time.Duration // Sealed data goes to ColdClass at this age.
 }
 
 // Create makes a volume that reads as zeros. It takes room only as it is
@@ -152,7 +161,7 @@ func (c *Client) Create(ctx context.Context, name string, size int64, o *CreateO
 	}
 	resp, err := c.api.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{
 		Name: name, SizeBytes: size, Replicas: int32(o.Replicas), Cache: o.Cache, Description: o.Description,
-		Owner: o.Owner, Properties: o.Properties,
+		Owner: o.Owner, Properties: o.Properties, DiskClass: o.Class, ColdClass: o.ColdClass, ColdAfter: durationpb.New(o.ColdAfter),
 	})
 	if err != nil {
 		return VolumeInfo{}, err

@@ -28,6 +28,8 @@ import (
 //	/atoll/1/state/elect/<name>       * served: who was elected
 //	/atoll/1/state/copies/<n>           null: some medium wants n copies
 //	/atoll/1/state/codes/<k>+<m>        null: some medium wants shards of this code
+//	/atoll/1/state/classes/<class>/<writes|sealed>/<n>
+//	                                    null: some medium wants n nodes of a disk class
 //	/atoll/1/state/defect/<16>/<code>   Defect of a medium
 //	/atoll/1/state/remote/name/<name>   Remote
 //	/atoll/1/state/remote/copy/<16>/<name>

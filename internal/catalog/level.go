@@ -20,7 +20,7 @@ import (
 //	3  hash fields that expire: databases of format 5
 //	4  packed hashes and sets: databases of format 6
 //	5  encrypted media; mirrors; users that are limited to a directory
-//	6  rules for copies to remotes
+//	6  rules for copies to remotes; disk classes
 const Level = 6
 
 // LevelFieldExpiry is the level from which hash fields can expire.
@@ -43,6 +43,10 @@ const LevelUserDirectory = 5
 // LevelRules is the level from which a cluster can have rules for copies to remotes, which an
 // older leader would not follow.
 const LevelRules = 6
+
+// LevelClasses is the level from which nodes and media can be given disk classes, which older
+// servers would ignore and drop.
+const LevelClasses = 6
 
 // LevelPages is the newest level that has changed what the pages of a medium can hold. Copies and
 // mirrors ask no more of the cluster that receives them.

@@ -81,15 +81,20 @@ func (c *Catalog) create(ctx context.Context, w string, m Medium) (Txn, error) {
 	}, err
 }
 
-// wantCopies lists the writes that tell the controller of a number of copies, or
-// a code, that no medium wanted so far.
+// wantCopies lists the writes that tell the controller of a number of copies,
+// a code or a disk class that no medium wanted so far.
 func (c *Catalog) wantCopies(w string, m Medium) []Op {
 	var ops []Op
 	if !c.State().Copies[m.Policy.Replicas] {
 		ops = append(ops, Op{Key: copiesKey(m.Policy.Replicas), Value: encode(w, nil)})
 	}
-	if code := m.Policy.Code(); m.Policy.IsCoded() && !c.State().Codes[code] {
+	if code := m.Policy.SealedCode(); code.Data > 0 && !c.State().Codes[code] {
 		ops = append(ops, Op{Key: codeKey(code), Value: encode(w, nil)})
+	}
+	for _, need := range m.Policy.ClassNeeds() {
+		if !c.State().Classes[need] {
+			ops = append(ops, Op{Key: classNeedKey(need), Value: encode(w, nil)})
+		}
 	}
 	return ops
 }
@@ -114,6 +119,9 @@ func checkMedium(m Medium) error {
 		if err := p.Code().check(); err != nil {
 			return fmt.Errorf("medium %q: %w", m.Name, err)
 		}
+	}
+	if err := p.CheckClasses(); err != nil {
+		return fmt.Errorf("medium %q: %w", m.Name, err)
 	}
 	if p.Segment < 0 || p.Segment > atoll.MaxSegmentBlocks {
 		return fmt.Errorf("medium %q with segments of %d blocks: want at most %d: %w",

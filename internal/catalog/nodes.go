@@ -94,6 +94,7 @@ func (c *Catalog) oldNode(ctx context.Context, s *Session, n Node, disk KeyValue
 		return Node{}, false, err
 	}
 	have.Process, have.Member, have.Addr, have.Host, have.Rack, have.Report = s.ID(), n.Member, n.Addr, n.Host, n.Rack, n.Report
+	have.Detected = n.Detected
 	w := c.mark()
 	res, ok, err := c.commit(ctx, w, Txn{
 		If: []Cmp{{Key: nodeKey(id), Rev: got[0].Mod}, {Key: serveKey(id), Rev: got[1].Mod},

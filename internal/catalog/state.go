@@ -22,6 +22,7 @@ type State struct {
 	Leaders   map[string]atoll.UUID // who was elected to what
 	Copies    map[int]bool          // numbers of copies that media want
 	Codes     map[Code]bool         // codes that media want
+	Classes   map[ClassNeed]bool    // what media want of disk classes
 	// Certificates are those of servers and users, by Certificate.Subject.
 	Certificates map[string]Certificate
 	Defects      map[DefectKey]Defect // what was found wrong with media
@@ -185,6 +186,7 @@ func newView(r *raw) (*view, error) {
 		Leaders:   make(map[string]atoll.UUID),
 		Copies:    make(map[int]bool),
 		Codes:     make(map[Code]bool),
+		Classes:   make(map[ClassNeed]bool),
 		Rev:       r.rev,
 
 		Certificates: make(map[string]Certificate),
@@ -221,6 +223,7 @@ func (v *view) clone(events []KeyEvent) *view {
 	if nodes {
 		n.Nodes, n.Processes = maps.Clone(v.Nodes), maps.Clone(v.Processes)
 		n.Leaders, n.Copies, n.Codes = maps.Clone(v.Leaders), maps.Clone(v.Copies), maps.Clone(v.Codes)
+		n.Classes = maps.Clone(v.Classes)
 	}
 	if sets {
 		n.Copysets = maps.Clone(v.Copysets)
@@ -332,6 +335,12 @@ func (v *view) set(r *raw, kv KeyValue) error {
 			return fmt.Errorf("parse key %q: %w", key, atoll.ErrCorrupt)
 		}
 		v.Codes[code] = true
+	case strings.HasPrefix(key, classesPrefix):
+		need, err := parseClassNeed(key)
+		if err != nil {
+			return err
+		}
+		v.Classes[need] = true
 	}
 	return nil // serve, report: by refresh; others: of a newer program
 }
@@ -373,6 +382,10 @@ func (v *view) unset(r *raw, key string) {
 	case strings.HasPrefix(key, codesPrefix):
 		if code, err := ParseCode(strings.TrimPrefix(key, codesPrefix)); err == nil {
 			delete(v.Codes, code)
+		}
+	case strings.HasPrefix(key, classesPrefix):
+		if need, err := parseClassNeed(key); err == nil {
+			delete(v.Classes, need)
 		}
 	}
 	_ = v.touch(r, key)

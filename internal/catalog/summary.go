@@ -1,5 +1,7 @@
 package catalog
 
+import "time"
+
 // Summary is what a listing shows of a medium. A closed medium's head keeps it, so that
 // a listing opens nothing.
 type Summary struct {
@@ -7,4 +9,14 @@ type Summary struct {
 	Versions int    `json:"versions,omitempty"` // Only versions that users see are counted.
 	Last     uint64 `json:"last,omitempty"`     // Last is the number of NAME@last, or 0.
 	Release  uint64 `json:"release,omitempty"`  // Release is the number of NAME@release, or 0.
+
+	Classes ClassSummary `json:"classes,omitzero"` // Classes is zero for a medium that asks for no disk class.
+}
+
+// ClassSummary says how far a medium's segments are on their disk classes.
+type ClassSummary struct {
+	Cold      int64     `json:"cold,omitempty"`      // Cold counts the bytes on the cold class.
+	Misplaced int64     `json:"misplaced,omitempty"` // Misplaced counts the bytes that have yet to move to their class.
+	Due       time.Time `json:"due,omitzero"`        // No more data reaches its age before Due, which is zero if none is waiting.
+	Layout    uint32    `json:"layout"`              // The figures were counted at this State.ClassLayout.
 }

@@ -46,6 +46,10 @@ type Node struct {
 	// Remove has the leader remove a draining node once it is drained. Older servers drop the
 	// field, and the node then stays until an operator removes it.
 	Remove bool `json:"remove,omitempty"`
+	// Label is the class that an operator has set, and Detected the one that the node's server found.
+	// Older servers drop Detected, and the node's server then records it again.
+	Label    string `json:"label,omitempty"`
+	Detected string `json:"detected,omitempty"`
 
 	// From the node's report, which lives as long as its process's lease.
 	Up     bool       `json:"up"`
@@ -121,6 +125,7 @@ type Copyset struct {
 	Version uint64          `json:"version"`
 	Retired bool            `json:"retired,omitempty"` // takes no new segments
 	Moves   []Move          `json:"moves,omitempty"`   // members on their way in
+	Class   string          `json:"class,omitempty"`   // the disk class to which members of other classes return
 	Rev     int64           `json:"-"`
 }
 
@@ -148,6 +153,7 @@ const (
 	MoveShort   MoveReason = "short"   // the set has fewer members than media want
 	MoveApart   MoveReason = "apart"   // members are closer together than they need be
 	MoveBalance MoveReason = "balance" // another node has more room
+	MoveClass   MoveReason = "class"   // it is not of the set's disk class
 )
 
 // Process is a running server. Its record lives as long as its lease.
@@ -261,6 +267,7 @@ type Policy struct {
 	// Origin says why Replicas is below the usual three; empty where it is not, and
 	// in records whose writer did not say.
 	Origin PolicyOrigin `json:"origin,omitempty"`
+	Classes
 }
 
 // PolicyOrigin says where a small number of replicas comes from.

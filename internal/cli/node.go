@@ -22,6 +22,7 @@ import (
 // nodeVerbs are the commands that change nodes.
 func (a *App) nodeVerbs() []*cobra.Command {
 	var wait, thenRemove bool
+	var class string
 	drain := &cobra.Command{
 		Use:   "drain ID",
 		Short: "Move all data off a node",
@@ -51,9 +52,12 @@ that one, and leaves the removal to you.`,
 		Example: "  atoll node replace 3 /mnt/disk4 --wait\n  atoll node replace 3 7",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if strings.Trim(args[1], "0123456789") == "" {
+				if class != "" {
+					return client.Usagef("--class is for a new disk; for a node, run: atoll node set %s --class %s", args[1], class)
+				}
 				return a.drainNode(cmd, args[0], args[1], wait, false)
 			}
-			heir, err := a.addReplacement(cmd, args[0], args[1])
+			heir, err := a.addReplacement(cmd, args[0], args[1], class)
 			if err != nil {
 				return err
 			}
@@ -61,6 +65,7 @@ that one, and leaves the removal to you.`,
 		},
 	}
 	replace.Flags().BoolVar(&wait, "wait", false, "wait until the old node is drained")
+	replace.Flags().StringVar(&class, "class", "", "disk class of the new disk (default: the one set for the old node, or as detected)")
 	undrain := &cobra.Command{
 		Use:   "undrain ID",
 		Short: "Cancel a drain, so that the node accepts segments again",
@@ -111,14 +116,16 @@ be unmounted.`,
 				return fmt.Errorf("directory %q: %v: %w", args[0], err, atoll.ErrInvalid)
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: path})
+				r, err := c.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: path, DiskClass: class})
 				if err != nil {
 					return err
 				}
+				a.noteIgnoredClass(class, r.DiskClass)
 				return a.Show(r, func() { fmt.Fprintf(a.Out, "node %d in %s\n", r.Id, r.Path) })
 			})
 		},
 	}
+	add.Flags().StringVar(&class, "class", "", "disk class, such as ssd or hdd (default: as detected)")
 	return []*cobra.Command{add, drain, undrain, replace, remove}
 }
 
@@ -151,7 +158,7 @@ func (a *App) setNode(cmd *cobra.Command, id, state, heir string, remove bool) (
 }
 
 // addReplacement adds the disk that is to replace a node, unless an earlier attempt has, and returns its node.
-func (a *App) addReplacement(cmd *cobra.Command, old, dir string) (heir uint32, err error) {
+func (a *App) addReplacement(cmd *cobra.Command, old, dir, class string) (heir uint32, err error) {
 	id, err := nodeID(old)
 	if err != nil {
 		return 0, err
@@ -169,7 +176,7 @@ func (a *App) addReplacement(cmd *cobra.Command, old, dir string) (heir uint32, 
 		if at < 0 {
 			return api.WithHint(fmt.Errorf("node %d: %w", id, atoll.ErrNotExist), `"atoll node ls" lists the nodes; "atoll node add" adds a disk that replaces none`)
 		}
-		added, err := c.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: path})
+		added, err := c.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: path, DiskClass: class})
 		if i := slices.IndexFunc(r.Nodes, func(n *atollv1.Node) bool { return n.Path == path }); i >= 0 && errors.Is(err, atoll.ErrExist) {
 			if n := r.Nodes[i]; n.Copysets > 0 && n.Id != id && n.Id != r.Nodes[at].Heir {
 				return api.WithHint(fmt.Errorf("disk %s is in use as node %d: %w", path, n.Id, atoll.ErrExist),

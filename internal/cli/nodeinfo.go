@@ -50,6 +50,7 @@ func (a *App) printNode(n *atollv1.Node) {
 	}
 	a.lineIf("host", n.Host)
 	a.lineIf("rack", n.Rack)
+	a.lineIf("class", n.DiskClass)
 	a.lineIf("address", n.Address)
 	a.lineIf("path", n.Path)
 	a.lineIf("disk", n.Disk)

@@ -66,6 +66,7 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	} else { // an older server does not tell these apart
 		fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.Size(s.RawFreeBytes), a.Size(s.RawTotalBytes))
 	}
+	a.printClasses(s.Classes)
 	if r := s.Repair; r != nil {
 		a.Wrapped("repair     ", a.repairText(r))
 	}
@@ -190,7 +191,7 @@ func plural(n int, one, many string) string {
 
 func (a *App) nodeCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "node", Short: "List, add, drain and remove storage nodes", GroupID: "look"}
-	cmd.AddCommand(append(a.nodeVerbs(), a.nodeInfo())...)
+	cmd.AddCommand(append(a.nodeVerbs(), a.nodeInfo(), a.nodeSet())...)
 	cmd.AddCommand(&cobra.Command{
 		Use:     "ls",
 		Aliases: []string{"list"},
@@ -248,7 +249,7 @@ func (a *App) printNodes(nodes []*atollv1.Node) {
 	if moving {
 		headers = append(headers[:7:7], "REPAIR", "<WHERE")
 	}
-	a.Table(headers, rows)
+	a.Table(withClassColumn(nodes, headers, rows), rows)
 }
 
 // movesText tells what becomes of a node's copies.

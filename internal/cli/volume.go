@@ -96,6 +96,7 @@ func (a *App) volumeCreate() *cobra.Command {
 					return err
 				}
 				v := r
+				a.noteIgnoredClasses(req.DiskClass, req.ColdClass, v)
 				return a.Show(v, func() {
 					fmt.Fprintf(a.Out, "%s: %s, thin, %s%s\n", v.Name, a.Size(v.SizeBytes), redundancy(v), a.address(v))
 				})
@@ -108,6 +109,7 @@ func (a *App) volumeCreate() *cobra.Command {
 	cmd.Flags().StringVar(&req.Description, "description", "", "description, shown in listings")
 	cmd.Flags().StringVar(&sizeText, "size", "", "volume size, instead of SIZE")
 	cmd.Flags().StringVar(&req.Owner, "owner", "", "owner (default: you)")
+	addClassFlags(cmd, &req)
 	layout.add(cmd)
 	return cmd
 }
@@ -227,26 +229,30 @@ func (a *App) volumeResize() *cobra.Command {
 // redundancy says how a volume is kept.
 func redundancy(v *atollv1.Volume) string {
 	if code, ok := strings.CutPrefix(v.Redundancy, "ec="); ok {
-		return "erasure-coded " + code
+		return "erasure-coded " + code + classesText(v)
 	}
-	return plural(int(v.Replicas), "replica", "replicas")
+	return plural(int(v.Replicas), "replica", "replicas") + classesText(v)
 }
 
 func (a *App) volumeSet() *cobra.Command {
 	req := &atollv1.SetRedundancyRequest{}
 	cmd := &cobra.Command{
-		Use:   "set NAME --redundancy replicas=N|ec=K+M",
-		Short: "Change a volume's redundancy",
+		Use:   "set NAME",
+		Short: "Change a volume's redundancy or disk classes",
 		Long: `Change a volume's redundancy while it is in use. With ec=K+M, its segments are
 erasure-coded in the background into K data and M parity shards on separate
 nodes; any K shards recover the data. With replicas=N, coded segments are
 converted back to replicas. A higher replica count also applies to existing
 data, in the background; a lower one applies to segments written after the
-volume is next opened.`,
-		Example: "  atoll volume set disk1 --redundancy ec=2+1\n  atoll volume set disk1 --redundancy replicas=3",
+volume is next opened.
+
+With --class, new writes go to the nodes of that disk class, and existing data
+follows in the background. With --cold-class, sealed data goes on to a second
+class: at once, or at the age that --cold-after gives.`,
+		Example: "  atoll volume set disk1 --redundancy ec=2+1\n  atoll volume set disk1 --redundancy replicas=3\n  atoll volume set disk1 --class ssd --cold-class hdd --cold-after 7d",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if req.Redundancy == "" {
+			if req.Redundancy == "" && req.DiskClass == nil && req.ColdClass == nil && req.ColdAfter == nil {
 				return client.Usagef("nothing to set; for example: %s %s --redundancy ec=2+1", cmd.CommandPath(), args[0])
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
@@ -255,6 +261,7 @@ volume is next opened.`,
 				if err != nil {
 					return a.DidYouMean(ctx, c, args[0], err)
 				}
+				a.noteIgnoredClasses(req.GetDiskClass(), req.GetColdClass(), r)
 				if a.Output != "table" {
 					return a.JSON(r)
 				}
@@ -265,6 +272,7 @@ volume is next opened.`,
 		},
 	}
 	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "replicas=N or ec=K+M")
+	addClassChangeFlags(cmd, req)
 	return cmd
 }
 

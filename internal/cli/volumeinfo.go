@@ -171,6 +171,7 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	} else {
 		a.line("redundancy", "%s, %s of what is not encoded yet", v.Redundancy, plural(int(v.Replicas), "replica", "replicas"))
 	}
+	a.printClassesOf(v)
 	if v.Kind != kindFS.word && v.Kind != kindDB.word {
 		a.line("cache", "%s", v.Cache)
 	}

@@ -15,7 +15,7 @@ const (
 )
 
 // balance proposes to move a member of one copyset from the fullest node to the
-// emptiest. It is the last thing planned: only when nothing is to be repaired.
+// emptiest of its class. It is the last thing planned: only when nothing is to be repaired.
 func (r *repairer) balance() {
 	moving := 0
 	used := make(map[atoll.NodeID]float64) // as if all moves were done
@@ -54,7 +54,7 @@ func (r *repairer) balance() {
 	})
 	for i := len(nodes) - 1; i > 0; i-- {
 		for _, to := range nodes[:i] {
-			if from := nodes[i]; used[from.ID]-used[to.ID] > uneven && takes(to) && r.shift(from, to, used) {
+			if from := nodes[i]; used[from.ID]-used[to.ID] > uneven && takes(to) && r.st.PeerClass(from) == r.st.PeerClass(to) && r.shift(from, to, used) {
 				return
 			}
 		}

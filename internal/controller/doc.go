@@ -58,6 +58,11 @@
 //     few gets more as nodes join. When no medium wants the old number any more, the
 //     copysets of that size grow by D4; else the medium's primary moves its data.
 //
+//   - D10: A disk class has an effect only while some medium asks for it. It then gets copysets of
+//     its own, as far apart as those of the whole cluster. A copyset whose members are all of that class
+//     records it, and gets new members from it. If the class has no node that is far enough from the others,
+//     any node serves, and is replaced once it has one. Nodes are balanced within their class.
+//
 // Copysets of K+M members, for the codes that media want, are made and repaired
 // like any others.
 package controller

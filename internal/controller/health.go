@@ -45,6 +45,7 @@ func Health(st *catalog.State) Summary {
 	h.moves()
 	h.stalls()
 	h.domains()
+	h.classes()
 	h.slow()
 	h.defects()
 	h.mirrors()

@@ -18,6 +18,7 @@ type Metrics struct {
 	moves    *prometheus.GaugeVec
 	stuck    *prometheus.GaugeVec
 	pending  *prometheus.GaugeVec
+	classes  *classMetrics
 }
 
 // NewMetrics makes the metrics and registers them with reg.
@@ -45,6 +46,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m.moves = vec("atoll_copyset_moves", "Members of copysets that are being replaced, by reason.", "reason")
 	m.stuck = vec("atoll_copysets_stuck", "Copysets that need repair and have no replacement node.")
 	m.pending = vec("atoll_repair_pending_bytes", "Bytes still to be copied for new members of copysets, as far as listed.")
+	m.classes = newClassMetrics(reg)
 	reg.MustRegister(m.up, m.total, m.free, m.copysets, m.segments, m.moves, m.stuck, m.pending)
 	for _, c := range m.capacity {
 		reg.MustRegister(c)
@@ -60,6 +62,7 @@ func (m *Metrics) forget() {
 	for _, v := range append(m.capacity[:], m.up, m.total, m.free, m.copysets, m.moves, m.stuck, m.pending) {
 		v.Reset()
 	}
+	m.classes.show(nil)
 }
 
 // observe shows a state, with capacity for so many copies.
@@ -87,6 +90,7 @@ func (m *Metrics) observe(st *catalog.State, copies int) {
 	for i, bytes := range []int64{raw, free, raw / n, (u.Free + u.Reclaimable) / n, u.Used, u.Reserved, u.Reclaimable} {
 		m.capacity[i].WithLabelValues().Set(float64(bytes))
 	}
+	m.classes.show(st.ClassSpaces(copies))
 	sets := 0
 	for _, s := range st.Copysets {
 		if !s.Retired {
@@ -114,7 +118,7 @@ func (m *Metrics) repair(st *catalog.State, p repairPlan) {
 	if m == nil {
 		return
 	}
-	count := map[catalog.MoveReason]int{catalog.MoveLost: 0, catalog.MoveErrors: 0, catalog.MoveDrain: 0, catalog.MoveShort: 0, catalog.MoveApart: 0, catalog.MoveBalance: 0}
+	count := map[catalog.MoveReason]int{catalog.MoveLost: 0, catalog.MoveErrors: 0, catalog.MoveDrain: 0, catalog.MoveShort: 0, catalog.MoveApart: 0, catalog.MoveBalance: 0, catalog.MoveClass: 0}
 	for _, set := range st.Copysets {
 		for _, mv := range set.Moves {
 			count[mv.Why]++

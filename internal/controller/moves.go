@@ -97,6 +97,11 @@ func (c *Controller) carryOut(ctx context.Context, p repairPlan) error {
 			c.log.InfoContext(ctx, "replacement started", "copyset", m.set.ID, "old", m.move.Old, "node", m.move.New, "why", m.move.Why)
 		}
 	}
+	for _, set := range p.Classify {
+		if err := c.cat.SetCopysetClass(ctx, set); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -49,12 +49,15 @@ type repairPlan struct {
 	Down   []catalog.Node // down, or up again, and not noted so
 	Stuck  []atoll.CopysetID
 	Remove []atoll.NodeID // These nodes are drained and were to be removed then.
+
+	Classify []catalog.Copyset // These sets have a new Class.
 }
 
 // planRepair decides which members of copysets are to be replaced by which
 // nodes. It is a pure function of the state and the time.
 func planRepair(st *catalog.State, now time.Time, after time.Duration) repairPlan {
 	r := newRepairer(st, now, after)
+	r.classify()
 	for _, n := range r.nodes {
 		if n.State != catalog.NodeRemoved && (gone(n) == n.Down.IsZero() || n.Down.Sub(now) > clockSlack) {
 			r.out.Down = append(r.out.Down, n)
@@ -82,6 +85,9 @@ func planRepair(st *catalog.State, now time.Time, after time.Duration) repairPla
 	}
 	if len(wants) == 0 && len(r.out.Cancel) == 0 {
 		if r.apart(); len(r.out.Start) == 0 {
+			r.returnToClass()
+		}
+		if len(r.out.Start) == 0 {
 			r.balance()
 		}
 	}
@@ -114,6 +120,7 @@ type repairer struct {
 	member   map[atoll.NodeID]int
 	with     map[[2]atoll.NodeID]int // sets that two nodes share
 	changed  map[atoll.CopysetID]bool
+	placer   *placer // for its limits; made when a set with a class needs it
 	out      repairPlan
 }
 
@@ -260,6 +267,8 @@ func (r *repairer) review(set catalog.Copyset) {
 			why = "the old member's drain was canceled"
 		case back && (m.Why == catalog.MoveLost || m.Why == catalog.MoveErrors):
 			why = "the old member is back"
+		case m.Why == catalog.MoveClass && (old.Class() == set.Class || to.Class() != set.Class):
+			why = "the classes have changed"
 		default:
 			continue
 		}
@@ -280,9 +289,14 @@ func (r *repairer) start(w want) bool {
 	for _, m := range w.set.Moves {
 		stay = append(stay, m.New)
 	}
+	return r.startAmong(w, stay, r.candidates(w.set, stay))
+}
+
+// startAmong is start with the members that stay, and the nodes to choose from.
+func (r *repairer) startAmong(w want, stay []atoll.NodeID, nodes []catalog.Node) bool {
 	best, can := catalog.Node{}, false
 	near := [2]int{atoll.MaxCopies, atoll.MaxCopies}
-	for _, n := range r.nodes {
+	for _, n := range nodes {
 		if !takes(n) || slices.Contains(w.set.Nodes, n.ID) || slices.Contains(stay, n.ID) {
 			continue
 		}
@@ -325,9 +339,12 @@ func (r *repairer) nearness(list []atoll.NodeID, n catalog.Node) (near [2]int) {
 	return near
 }
 
-// better chooses between two nodes that are equally far from the others: the
-// heir, then the one with less to do, more room, and less in common with them.
+// better chooses between two nodes that are equally far from the others: the one of
+// the set's class, the heir, then the one with less to do, more room, and less in common with them.
 func (r *repairer) better(w want, stay []atoll.NodeID, a, b catalog.Node) bool {
+	if class := w.set.Class; class != "" && (a.Class() == class) != (b.Class() == class) {
+		return a.Class() == class
+	}
 	heir := r.st.Nodes[w.old].Heir
 	if heir != 0 && (a.ID == heir) != (b.ID == heir) {
 		return a.ID == heir

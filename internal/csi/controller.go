@@ -107,8 +107,10 @@ func (c *controller) ControllerModifyVolume(ctx context.Context, r *spec.Control
 
 // modify applies the mutable parameters that are given.
 func (c *controller) modify(ctx context.Context, medium *atollv1.Entry, p parameters) (err error) {
-	if p.redundancy != "" {
-		_, err = c.api.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: medium.Path, Redundancy: p.redundancy})
+	if p.redundancy != "" || p.classParameters != (classParameters{}) {
+		_, err = c.api.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{
+			Name: medium.Path, Redundancy: p.redundancy, DiskClass: p.class, ColdClass: p.coldClass, ColdAfter: p.coldAfter,
+		})
 	}
 	if err == nil && p.limits != nil {
 		_, err = c.api.Names.SetLimits(ctx, &atollv1.SetLimitsRequest{Name: medium.Path, Limits: p.limits})
@@ -154,8 +156,8 @@ func healthEntries(health *atollv1.GetMediumHealthResponse) []*spec.VolumeHealth
 	return []*spec.VolumeHealth_VolumeHealthEntry{entry}
 }
 
-// GetCapacity returns how much data of the requested redundancy fits into the cluster and the user's quota. Volumes
-// are thin, so one can be larger than that.
+// GetCapacity returns how much data of the requested redundancy fits into its disk class or the cluster, and the user's
+// quota. Volumes are thin, so one can be larger than that.
 func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest) (*spec.GetCapacityResponse, error) {
 	p, err := parseParameters(r.Parameters, nil)
 	if err != nil {
@@ -169,14 +171,14 @@ func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest
 	if err != nil {
 		return nil, err
 	}
-	available := cluster.UsableFreeBytes
+	available, nodes := p.spaceOf(cluster)
 	if policy, err := catalog.ParseRedundancy(p.redundancy); err == nil { // An error means that none was given.
 		data, total := 1, policy.Replicas
 		if policy.IsCoded() {
 			data, total = policy.Data, policy.Data+policy.Parity
 		}
 		available = available * int64(cluster.DefaultReplicas) / int64(total) * int64(data)
-		if total > int(cluster.NodesTotal) {
+		if total > int(nodes) {
 			return &spec.GetCapacityResponse{}, nil
 		}
 	}

@@ -133,6 +133,7 @@ func (c *controller) createEmpty(ctx context.Context, want claim) error {
 		return err
 	}
 	request := &atollv1.CreateVolumeRequest{Name: want.path, Kind: kind, Cache: want.cache, Redundancy: want.redundancy, Limits: want.limits}
+	request.DiskClass, request.ColdClass, request.ColdAfter = named(want.class), named(want.coldClass), want.coldAfter
 	if kind == driver.KindVolume {
 		request.SizeBytes, request.Properties = size, map[string]string{requestProperty: want.hash()}
 	} else {

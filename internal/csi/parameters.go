@@ -20,6 +20,7 @@ const sidecarPrefix = "csi.storage.k8s.io/"
 type parameters struct {
 	kind, cache, redundancy string
 	limits                  *atollv1.Limits
+	classParameters
 }
 
 // parseParameters reads a request's parameters. The mutable ones take precedence.
@@ -57,7 +58,10 @@ func (p *parameters) setMutable(key, value string, otherKeys ...string) error {
 		p.redundancy = value
 		return nil
 	}
-	known := append(otherKeys, "redundancy")
+	if slices.Contains(classKeys(), key) {
+		return p.classParameters.set(key, value)
+	}
+	known := slices.Concat(otherKeys, []string{"redundancy"}, classKeys())
 	for _, kind := range cli.LimitKinds {
 		if known = append(known, kind.Flag); kind.Flag != key {
 			continue

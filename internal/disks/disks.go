@@ -239,6 +239,7 @@ func (d *Set) registerOne(ctx context.Context, k *Disk) (err error) {
 	k.Record, err = d.cat.RegisterNode(ctx, sess, catalog.Node{
 		ID: k.id.Node, Disk: k.id.Disk, Incarnation: k.id.Incarnation, Addr: d.opts.Addr,
 		Member: d.dataDir.ID(), Host: sess.Process().Host, Rack: d.opts.Rack, State: catalog.NodeActive,
+		Detected: detectClass(k.Path, k.device),
 	})
 	return err
 }
@@ -377,7 +378,10 @@ func (d *Set) reportOne(ctx context.Context, k *Disk) error {
 	if h := d.healer(); h != nil {
 		h.Report(k.Record.ID, &r)
 	}
-	return d.cat.ReportNode(ctx, d.session(), k.Record.ID, r)
+	if err := d.cat.ReportNode(ctx, d.session(), k.Record.ID, r); err != nil {
+		return err
+	}
+	return d.keepDetected(ctx, k)
 }
 
 // nodePace tracks a node's recent latency and load.

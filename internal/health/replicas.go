@@ -18,7 +18,7 @@ import (
 const (
 	// The leader reads the records of all media when the active nodes or the wanted numbers
 	// of replicas change, else every auditMixed while there are several such numbers or
-	// any erasure code, else every auditRest.
+	// any erasure code or disk class, else every auditRest.
 	auditMixed = time.Minute
 	auditRest  = 10 * time.Minute
 	// keeperPass bounds one pass of KeepAllReplicas.
@@ -44,7 +44,7 @@ func (a *ReplicaAudit) step(ctx context.Context) {
 		a.seen = ""
 		return
 	}
-	inputs := fmt.Sprint(controller.DefaultCopies(st, 0), st.Copies, st.Codes)
+	inputs := fmt.Sprint(controller.DefaultCopies(st, 0), st.Copies, st.Codes, st.Classes)
 	if inputs == a.seen && time.Now().Before(a.next) {
 		return
 	}
@@ -54,7 +54,7 @@ func (a *ReplicaAudit) step(ctx context.Context) {
 		}
 		return
 	}
-	if a.seen, a.next = inputs, time.Now().Add(auditRest); len(st.Copies) > 1 || len(st.Codes) > 0 {
+	if a.seen, a.next = inputs, time.Now().Add(auditRest); len(st.Copies) > 1 || len(st.Codes)+len(st.Classes) > 0 {
 		a.next = time.Now().Add(auditMixed)
 	}
 }
@@ -100,7 +100,28 @@ func (a *ReplicaAudit) Run(ctx context.Context, st *catalog.State) error {
 			return err
 		}
 	}
-	return a.reviseCodes(ctx, st, media)
+	return errors.Join(a.reviseCodes(ctx, st, media), a.reviseClasses(ctx, st, media))
+}
+
+// reviseClasses makes the catalog list exactly what media ask of disk classes.
+func (a *ReplicaAudit) reviseClasses(ctx context.Context, st *catalog.State, media []catalog.Medium) error {
+	needed := map[catalog.ClassNeed]bool{}
+	for need := range st.Classes {
+		needed[need] = false
+	}
+	for _, m := range media {
+		for _, need := range m.Policy.ClassNeeds() {
+			needed[need] = true
+		}
+	}
+	for need, is := range needed {
+		if st.Classes[need] != is {
+			if err := a.s.cat.SetClassNeeded(ctx, need, is); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // reviseCodes makes the catalog list exactly the codes that media want or may hold shards of. Health checks
@@ -111,8 +132,8 @@ func (a *ReplicaAudit) reviseCodes(ctx context.Context, st *catalog.State, media
 		wanted[code] = false
 	}
 	for _, m := range media {
-		if m.Policy.IsCoded() {
-			wanted[m.Policy.Code()] = true
+		if code := m.Policy.SealedCode(); code.Data > 0 {
+			wanted[code] = true
 		}
 		for _, code := range m.FormerCodes {
 			wanted[code] = true
@@ -212,7 +233,7 @@ func (s *Monitor) keepReplicas(ctx context.Context, o *mediaset.Handle) (incompl
 // mayRise reports whether the leader is going to raise a policy, or has yet to judge it.
 func (s *Monitor) mayRise(p catalog.Policy) bool {
 	st := s.cat.State()
-	return p.Replicas < catalog.DefaultReplicas && !p.IsCoded() && p.Origin != catalog.OriginChosen &&
+	return p.Replicas < catalog.DefaultReplicas && p.SealedCode().Data == 0 && p.Origin != catalog.OriginChosen &&
 		p.Replicas < min(controller.DefaultCopies(st, 0), controller.DefaultCopies(st, LeaderReplicas(st)))
 }
 

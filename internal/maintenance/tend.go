@@ -76,6 +76,7 @@ func (w *Worker) tend(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait() // tend returns only when ctx has ended
 	wg.Go(func() { w.opts.Quotas.ReportSpace(ctx) })
+	wg.Go(func() { w.moveClasses(ctx) })
 	t := NewTender(w)
 	for range retry.Every(ctx, tendEvery) {
 		if !w.leads() {

@@ -151,11 +151,12 @@ func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Me
 
 // capacity returns the total and free capacity for data under a policy, after any erasure coding.
 func (v *Set) capacity(p catalog.Policy) (total, free int64) {
-	if !p.IsCoded() {
-		return v.nodeSpace(int64(max(p.Replicas, 1)))
+	code := p.SealedCode()
+	if code.Data == 0 {
+		return v.nodeSpace(p.Class, int64(max(p.Replicas, 1)))
 	}
-	total, free = v.nodeSpace(int64(p.Data + p.Parity))
-	return total * int64(p.Data), free * int64(p.Data)
+	total, free = v.nodeSpace(p.ShardClass(), int64(code.Data+code.Parity))
+	return total * int64(code.Data), free * int64(code.Data)
 }
 
 // current returns the engine, nil in a plain volume, and a channel that is closed
@@ -344,11 +345,11 @@ func (b *broken) Close(context.Context) error { return nil }
 // Abort implements Engine.
 func (b *broken) Abort() {}
 
-// nodeSpace returns the total and free capacity of the active nodes, divided by copies. It counts space
-// only up to the level at which nodes refuse new segments.
-func (v *Set) nodeSpace(copies int64) (total, free int64) {
+// nodeSpace returns the total and free capacity of the active nodes of a class ("" for all), divided by
+// copies. It counts space only up to the level at which nodes refuse new segments.
+func (v *Set) nodeSpace(class string, copies int64) (total, free int64) {
 	for _, n := range v.cat.State().Nodes {
-		if n.State == catalog.NodeActive && n.Up {
+		if n.State == catalog.NodeActive && n.Up && (class == "" || n.Class() == class) {
 			kept := n.Report.Total * (100 - atoll.HighWaterPercent) / 100
 			total += n.Report.Total - kept
 			free += max(n.Report.Free-kept, 0)

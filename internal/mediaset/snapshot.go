@@ -88,7 +88,7 @@ func (o *Handle) Summary() catalog.Summary {
 	if last, err := st.Resolve(medium.VersionSpec{Last: true}); err == nil {
 		s.Last = last.Number
 	}
-	s.Versions = len(naming.Visible(st))
+	s.Versions, s.Classes = len(naming.Visible(st)), o.medium.ClassSummary()
 	return s
 }
 

@@ -88,6 +88,7 @@ const mergeShort = 32
 // find that less or more is live.
 func (m *Medium) Victims(most int) []Victim {
 	least, usual := pays(m.Pressure()), m.usual()
+	r := m.routing()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var list, short []Victim
@@ -95,7 +96,7 @@ func (m *Medium) Victims(most int) []Victim {
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		v, ok := m.judge(o, s, usual, total)
 		switch {
-		case !ok:
+		case !ok, !r.compactsCoded && s.code().Data != 0 && r.belongsCoded(o, s):
 		case m.worth(v.Blocks-v.Live, v.Blocks, least):
 			list = append(list, v)
 		case v.Blocks <= usual/mergeShort:

@@ -77,6 +77,6 @@
 // compaction, moves, manifests and changes of the head are bounded by channel
 // semaphores, taken in that order; all but the first have room for one.
 //
-// The package does not look into what kinds write and decides nothing about
-// placement.
+// The package does not look into what kinds write. It decides which disk class
+// a segment belongs on (classes.go), and leaves the choice of nodes to stream.
 package medium

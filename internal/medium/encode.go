@@ -118,7 +118,7 @@ func (m *Medium) codeRoom() atoll.BlockNo {
 	size := atoll.BlockNo(p.Segment)
 	shard := size - segment.FooterBlocks(int(size/segment.ShardBatch)+1, int(size))
 	shard -= shard/(segment.ShardBatch+1) + 1
-	return min(atoll.BlockNo(p.Data)*shard, atoll.MaxSegmentBlocks)
+	return min(atoll.BlockNo(p.SealedCode().Data)*shard, atoll.MaxSegmentBlocks)
 }
 
 // Encode empties segments as Move does, but copies what lives in them into one
@@ -128,19 +128,21 @@ func (m *Medium) codeRoom() atoll.BlockNo {
 // written when every shard is on stable storage; before, a
 // crash leaves only an unsealed segment that the next owner drops. The bytes of
 // the segments leave the nodes after the grace time. ErrUnavailable when there
-// are too few healthy nodes, ErrInvalid when the policy has no code.
+// are too few healthy nodes, ErrInvalid when the policy has no code. With a cold class, the
+// kind's map goes to the bulk lane instead.
 func (m *Medium) Encode(ctx context.Context, cargo []Cargo) (int, error) {
 	if err := m.check(); err != nil {
 		return 0, err
 	}
-	if !m.Info().Policy.IsCoded() || len(cargo) == 0 {
+	policy := m.Info().Policy
+	if policy.SealedCode().Data == 0 || len(cargo) == 0 {
 		return 0, fmt.Errorf("encode %d segments of medium %v: %w", len(cargo), m.id, atoll.ErrInvalid)
 	}
 	if err := acquire(ctx, m.encodes); err != nil {
 		return 0, fmt.Errorf("encode segments of medium %v: %w", m.id, err)
 	}
 	defer func() { <-m.encodes }()
-	e := encoder{m: m, code: m.Info().Policy.Code()}
+	e := encoder{m: m, code: policy.SealedCode(), class: policy.ShardClass()}
 	if err := e.load(cargo); err != nil {
 		return 0, err
 	}
@@ -157,8 +159,10 @@ func (m *Medium) Encode(ctx context.Context, cargo []Cargo) (int, error) {
 type encoder struct {
 	m      *Medium
 	code   catalog.Code
+	class  string
 	cargo  []*copier
-	runs   []Run // of all cargo, in the order of the coded segment
+	stay   []*copier // for the runs of the cargo that go to the bulk lane
+	runs   []Run     // of all cargo, in the order of the coded segment
 	pieces []cargoPiece
 	index  []byte
 	total  atoll.BlockNo // blocks of the index and the runs
@@ -187,7 +191,8 @@ func (e *encoder) load(cargo []Cargo) error {
 	room := e.m.codeRoom()
 	blocks := atoll.BlockNo(0)
 	for i, one := range cargo {
-		c, err := e.m.copier(one.Ordinal, one.Live)
+		data, pages := e.m.splitMap(one.Live)
+		c, err := e.m.copier(one.Ordinal, data)
 		if err != nil {
 			if i > 0 && errors.Is(err, atoll.ErrNotExist) {
 				continue // dropped meanwhile
@@ -200,6 +205,13 @@ func (e *encoder) load(cargo []Cargo) error {
 		}
 		if i > 0 && blocks+sum+indexBlocks(len(e.runs)+len(c.runs)) > room {
 			break
+		}
+		if len(pages) > 0 {
+			stay := &copier{m: e.m, from: c.from, length: c.length, moves: map[atoll.Ordinal][]move{}}
+			if err := stay.plan(pages); err != nil {
+				return err
+			}
+			e.stay = append(e.stay, stay)
 		}
 		at := blocks
 		for _, list := range c.pieces {
@@ -217,10 +229,18 @@ func (e *encoder) load(cargo []Cargo) error {
 
 func (e *encoder) run(ctx context.Context) error {
 	m := e.m
+	if len(e.stay) > 0 {
+		defer m.beginMove()()
+	}
+	for _, c := range e.stay {
+		if err := c.copy(ctx); err != nil {
+			return err
+		}
+	}
 	if len(e.runs) == 0 { // nothing lives: they only become names
 		return e.commit(ctx)
 	}
-	set, err := m.opts.Nodes.PickCoded(ctx, e.code.Data, e.code.Parity)
+	set, err := m.opts.Nodes.PickCodedIn(ctx, e.class, e.code.Data, e.code.Parity)
 	if err != nil {
 		return err
 	}
@@ -266,6 +286,11 @@ func (e *encoder) remaps() map[atoll.Ordinal]*remap {
 	for _, r := range e.runs {
 		moves[r.Ordinal] = append(moves[r.Ordinal], move{r.Block, r.Blocks, e.seg.Ordinal, at})
 		at += r.Blocks
+	}
+	for _, c := range e.stay {
+		for o, some := range c.moves {
+			moves[o] = append(moves[o], some...)
+		}
 	}
 	return e.m.remapped(e.from(), moves)
 }
@@ -386,6 +411,9 @@ func recoverUnsealed(ctx context.Context, nodes *stream.Nodes, h catalog.Head, f
 // if that is worth a checkpoint.
 func (m *Medium) Uncoded() (list []Victim, late int64) {
 	u := m.uncoded()
+	if u.blocked {
+		return nil, 0
+	}
 	if !u.full && u.sum < u.least {
 		u.list = nil
 	}
@@ -398,10 +426,14 @@ func (m *Medium) Uncoded() (list []Victim, late int64) {
 // Recoding reports whether there are segments, or will be as soon as they are
 // sealed, that are to be brought into the form that the policy asks for.
 func (m *Medium) Recoding() bool {
-	if bad := len(m.Miscoded(1)) > 0; bad || !m.Info().Policy.IsCoded() {
+	policy := m.Info().Policy
+	if bad := len(m.Miscoded(1)) > 0 || m.OffClassAfterMark(); bad || policy.SealedCode().Data == 0 {
 		return bad
 	}
 	u := m.uncoded()
+	if u.blocked || policy.ColdClass != "" { // The leader opens the medium again when more is due.
+		return !u.blocked && u.worth()
+	}
 	for i := range m.lanes {
 		if w := m.lanes[i].w.Load(); w != nil {
 			if t, ok := w.Tail(); ok && unsealedOrdinal(m.own.head(), t.Ordinal) {
@@ -409,7 +441,7 @@ func (m *Medium) Recoding() bool {
 			}
 		}
 	}
-	return u.full || u.sum+u.late > u.least
+	return u.worth()
 }
 
 func unsealedOrdinal(h catalog.Head, o atoll.Ordinal) bool {
@@ -423,13 +455,19 @@ type uncoded struct {
 	full  bool          // there are more than fit in one coded segment
 	late  atoll.BlockNo // in segments that were sealed after the mark
 	least atoll.BlockNo // from which on it is worth it
+
+	waiting atoll.BlockNo // that live in all segments that can be encoded now
+	blocked bool          // the class for shards cannot take them
 }
 
+func (u *uncoded) worth() bool { return u.full || u.sum+u.late > u.least }
+
 func (m *Medium) uncoded() (u uncoded) {
-	code := m.Info().Policy.Code()
-	if code.Data == 0 {
+	r := m.routing()
+	if r.code.Data == 0 {
 		return u
 	}
+	u.blocked = !r.takesShards
 	room := m.codeRoom()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -443,11 +481,13 @@ func (m *Medium) uncoded() (u uncoded) {
 		live := min(m.table.likely(o, s, total), s.length)
 		all += live
 		switch {
-		case s.code() == code:
+		case s.code() == r.code || !r.belongsCoded(o, s):
 		case !m.before(&m.mu.man.Mark, lane, o):
 			u.late += s.length
 		case live == 0 || u.full:
+			u.waiting += live
 		default:
+			u.waiting += live
 			if v, ok := m.judge(o, s, usual, total); !ok {
 			} else if u.full = len(u.list) > 0 && u.sum+live > room; !u.full {
 				u.sum, u.list = u.sum+live, append(u.list, v)
@@ -462,16 +502,17 @@ func (m *Medium) uncoded() (u uncoded) {
 const uncodedShare = 64
 
 // Miscoded returns segments that are coded although the policy has no code, or
-// another one, and narrow ones (Shortfall) while there are nodes for all replicas, the
-// oldest first: they are to be moved.
+// another one, narrow ones (Shortfall) while there are nodes for all replicas, and those
+// outside their disk class while it can take them, the oldest first: they are to be moved.
 func (m *Medium) Miscoded(most int) (list []Victim) {
 	policy, narrow := m.Info().Policy, m.narrowTest()
-	whole := m.opts.Nodes.Whole(policy)
+	whole, r := m.opts.Nodes.Whole(policy), m.routing()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	total, usual := m.table.spread(), m.usual()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
-		if code := s.code(); (code.Data == 0 || code == policy.Code()) && !(whole && narrow(s)) {
+		wrong := s.code().Data != 0 && s.code() != r.code || r.mustMove(o, s)
+		if !(wrong && r.hasTarget(o, s)) && !(whole && narrow(s)) {
 			return
 		}
 		if v, ok := m.judge(o, s, usual, total); ok && len(list) < most {

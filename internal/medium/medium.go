@@ -95,6 +95,7 @@ type Medium struct {
 	born      time.Time
 	adopted   atomic.Int64 // manifests written since Open
 	garbage   atomic.Pointer[Garbage]
+	ages      atomic.Pointer[ages]
 	copies    chan struct{} // room for those who compact at once
 	encodes   chan struct{} // room for one: whoever encodes
 	moves     chan struct{} // room for one: whoever has copied and changes the manifest

@@ -97,8 +97,8 @@ func (l *line) placement(ctx context.Context) ([]Placement, error) {
 	return p.list, nil
 }
 
-// ownPlacement adds the segments that are not empty.
-func (m *Medium) ownPlacement(p *placements) {
+// tails returns how many blocks each lane has written to its last segment.
+func (m *Medium) tails() map[atoll.Ordinal]atoll.BlockNo {
 	written := map[atoll.Ordinal]atoll.BlockNo{}
 	for lane := range m.lanes {
 		if w := m.lanes[lane].w.Load(); w != nil {
@@ -106,6 +106,12 @@ func (m *Medium) ownPlacement(p *placements) {
 			written[tail.Ordinal] = tail.Block
 		}
 	}
+	return written
+}
+
+// ownPlacement adds the segments that are not empty.
+func (m *Medium) ownPlacement(p *placements) {
+	written := m.tails()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.table.each(func(o atoll.Ordinal, s *slot) {

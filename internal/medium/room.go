@@ -2,7 +2,6 @@ package medium
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -12,7 +11,7 @@ import (
 
 // Room is what space there is for the next segments of a medium, in bytes of one copy.
 // The first fields tell of the fullest node that these need if they get the nodes with
-// most free space.
+// most free space. For a medium with a disk class, only the nodes of that class count.
 type Room struct {
 	Total   int64 // of that node; 0 when no node has reported
 	Free    int64 // for new segments, down to the reserve that users leave; below 0 inside it
@@ -24,6 +23,9 @@ type Room struct {
 	// Available how much of that is free. Available is Free when that is not above 0.
 	Capacity, Available int64
 	Copies              int
+
+	// ColdCapacity and ColdAvailable are the same in bytes of data on the cold class, which the others leave out.
+	ColdCapacity, ColdAvailable int64
 }
 
 // Room returns what space there is. It follows what this process writes and frees at
@@ -56,39 +58,35 @@ func (m *Medium) Pressure() float64 {
 func (m *Medium) nodeRoom() Room {
 	policy := m.policy()
 	r := Room{Segment: int64(policy.Segment) * atoll.BlockSize, Copies: max(policy.Replicas, 1)}
-	list := m.opts.Nodes.Space()
+	all := m.opts.Nodes.Space()
+	list := stream.SpaceFor(all, policy.Class, r.Copies)
 	if len(list) == 0 {
 		return r
 	}
 	r.Copies = min(r.Copies, len(list))
 	r.Total, r.Free = list[r.Copies-1].Total, list[r.Copies-1].Free
+	if r.Capacity, r.Available = holds(list, r.Copies); r.Free <= 0 {
+		r.Available = r.Free
+	}
+	if code := policy.SealedCode(); policy.ColdClass != "" {
+		total, free := holds(stream.SpaceOfClass(all, policy.ColdClass), code.Data+code.Parity)
+		r.ColdCapacity, r.ColdAvailable = total*int64(code.Data), free*int64(code.Data)
+	}
+	return r
+}
+
+// holds returns how many bytes of users fit on some nodes in all and from now on, when each byte is on
+// that many different ones.
+func holds(list []stream.NodeSpace, copies int) (total, free int64) {
 	sizes := make([]int64, len(list))
 	for i, s := range list {
 		sizes[i] = max(s.Free, 0)
 	}
-	if r.Available = r.Free; r.Free > 0 {
-		r.Available = holds(sizes, r.Copies)
-	}
+	free = catalog.Holds(sizes, copies)
 	for i, s := range list {
 		sizes[i] = s.Total - atoll.ReservesFor(s.Total).Users
 	}
-	slices.Sort(sizes)
-	slices.Reverse(sizes)
-	r.Capacity = holds(sizes, r.Copies)
-	return r
-}
-
-// holds returns how many bytes fit on nodes of the given sizes, the largest first, when
-// each byte is on that many different ones.
-func holds(sizes []int64, copies int) int64 {
-	var sum int64
-	for _, n := range sizes {
-		sum += n
-	}
-	for i := 0; copies > 1 && sizes[i] > sum/int64(copies); i++ { // it takes one copy of everything
-		sum, copies = sum-sizes[i], copies-1
-	}
-	return sum / int64(copies)
+	return catalog.Holds(sizes, copies), free
 }
 
 // Unfilled returns how many bytes the open segments of a lane have left.

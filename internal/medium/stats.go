@@ -174,6 +174,8 @@ func (m *Medium) Waiting() int64 {
 type Garbage struct {
 	Ready  int64 // in segments that Victims would return, or that nodes are about to remove
 	Marked int64 // in segments that the mark has yet to pass: they need a checkpoint first
+	// Cooling is not dead, but about to go to the cold class because the medium's class is short of space.
+	Cooling int64
 
 	reclaimable, waiting int64
 	counted              time.Duration // after Medium.born
@@ -187,7 +189,7 @@ func (m *Medium) Garbage() Garbage {
 		return *g
 	}
 	g := m.Stats().garbage
-	g.Ready += m.coming()
+	g.Ready, g.Cooling = g.Ready+m.coming(), m.cooling()
 	g.counted, g.adopted = now, adopted
 	m.garbage.Store(&g)
 	return g

@@ -89,14 +89,15 @@ func SumOf(garbage map[atoll.MediumID]int64) (sum int64) {
 	return sum
 }
 
-// ShortOfSpace reports whether media with the default number of replicas are close to being refused.
+// ShortOfSpace reports whether media with the default number of replicas are close to being refused,
+// in the cluster or in a disk class.
 func (s *Service) ShortOfSpace() bool {
-	list := s.opts.Nodes.Space()
-	if len(list) == 0 {
-		return false
+	for _, list := range s.opts.Nodes.SpaceGroups(s.opts.Nodes.Space()) {
+		if n := list[min(len(list), 3)-1]; n.Free < n.Total/50+2*atoll.SegmentFor(n.Total).Bytes() {
+			return true
+		}
 	}
-	n := list[min(len(list), 3)-1]
-	return n.Free < n.Total/50+2*atoll.SegmentFor(n.Total).Bytes()
+	return false
 }
 
 // ReportSpace keeps the server's record up to date, and has idle media reclaim.

@@ -71,6 +71,9 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 			c.What = "undrain host"
 		}
 	case *atollv1.SetNodeRequest:
+		if q.DiskClass != nil {
+			return []catalog.Event{{Kind: "call", Text: "set class of node to " + cmp.Or(className(*q.DiskClass), "the detected one"), Object: fmt.Sprintf("node %d", q.Id)}}
+		}
 		return []catalog.Event{{Kind: "call", Text: "set node to " + q.State, Object: fmt.Sprintf("node %d", q.Id)}}
 	}
 	if e, is := b.remoteEvent(ctx, c); is {
@@ -107,7 +110,7 @@ func describeCall(c api.Call) (spec, text, related string) {
 	case *atollv1.ResizeVolumeRequest:
 		return q.Name, "resize {kind} to " + atoll.FormatSize(response[atollv1.Volume](c).GetSizeBytes()), ""
 	case *atollv1.SetRedundancyRequest:
-		return q.Name, "set redundancy of {kind} to " + response[atollv1.Volume](c).GetRedundancy(), ""
+		return q.Name, describeRedundancyChange(q, response[atollv1.Volume](c)), ""
 	case *atollv1.SetScheduleRequest:
 		return q.Name, "set schedule of {kind} to " + cmp.Or(q.Schedule, "none"), ""
 	case *atollv1.SetQuotaRequest:

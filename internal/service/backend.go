@@ -128,7 +128,7 @@ func (b *Backend) Nodes(context.Context) ([]*atollv1.Node, error) {
 			Id: uint32(n.ID), State: string(n.State), Up: n.Up && !n.Report.Silent, Condition: disks.Condition(n), Host: n.Host, Rack: n.Rack, Address: n.Addr,
 			Process: n.Process.String(), Disk: n.Disk.String(), TotalBytes: n.Report.Total, FreeBytes: n.Report.Free,
 			Segments: int32(n.Report.Segments), OpenSegments: int32(n.Report.Open), Errors: n.Report.Errors,
-			AppendP99: durationpb.New(n.Report.P99),
+			AppendP99: durationpb.New(n.Report.P99), DiskClass: n.Class(),
 		}
 		if k := local[n.ID]; k != nil {
 			m.Path = k.Path
@@ -176,11 +176,15 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	if err != nil {
 		return nil, err
 	}
+	classes := changeClasses(catalog.Classes{}, &r.DiskClass, &r.ColdClass, r.ColdAfter)
+	if err := b.checkClasses(withClasses(policy, classes), catalog.Policy{}); err != nil {
+		return nil, err
+	}
 	m := catalog.Medium{
 		Name: r.Name, Kind: kind, State: catalog.MediumLive, Owner: cmp.Or(r.Owner, catalog.Root), Size: r.SizeBytes,
 		Created: time.Now().UTC(),
 	}
-	asked := settings.Settings{Cache: settings.CacheMode(r.Cache), Description: r.Description, Redundancy: policy, Limits: limits}
+	asked := settings.Settings{Cache: settings.CacheMode(r.Cache), Description: r.Description, Redundancy: policy, Classes: classes, Limits: limits}
 	if err := settings.Create(&m, asked, r.Properties); err != nil {
 		return nil, err
 	}
@@ -390,6 +394,7 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 	v.RemoteCopies, v.Incomplete = copyStates(b.cat.State(), r), settings.Incomplete.Of(r) != ""
 	v.Attachments = attachmentMessages(export.Attachments(r), g.open[r.ID])
 	v.Encryption = encryptionOf(r)
+	addClasses(v, s.Classes)
 	b.addMirror(v, r)
 	if r.Trash != nil {
 		v.Expires = timestamppb.New(r.Trash.Expires)

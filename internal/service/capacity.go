@@ -31,7 +31,7 @@ func (b *Backend) GetCapacity(ctx context.Context, _ *atollv1.GetCapacityRequest
 	versions = min(versions, u.Used) // Some versions may be on nodes that are down.
 	return &atollv1.GetCapacityResponse{
 		TotalBytes: u.Total, UsedBytes: u.Used - versions, VersionBytes: versions, ReclaimableBytes: u.Reclaimable, ReservedBytes: u.Reserved,
-		FreeBytes: u.Free, DefaultReplicas: int32(b.defaultReplicas()), Stale: stale,
+		FreeBytes: u.Free, DefaultReplicas: int32(b.defaultReplicas()), Stale: stale, Classes: b.classSpaces(b.cat.State()),
 	}, nil
 }
 

@@ -26,12 +26,20 @@ func (b *Backend) SetNode(ctx context.Context, r *atollv1.SetNodeRequest) (*atol
 	if _, is := st.Nodes[id]; !is {
 		return nil, api.WithHint(fmt.Errorf("node %d: %w", id, atoll.ErrNotExist), `"atoll node ls" lists the nodes`)
 	}
+	if r.DiskClass != nil {
+		return b.setNodeClass(ctx, r)
+	}
 	var err error
 	switch state {
 	case catalog.NodeActive:
 	case catalog.NodeDraining:
 		if err = controller.MayDrain(st, id, atoll.NodeID(r.Heir)); err != nil {
 			return nil, api.WithHint(err, "the node is unchanged")
+		}
+		if r.Remove {
+			if err := b.inheritLabel(ctx, st.Nodes[id], st.Nodes[atoll.NodeID(r.Heir)]); err != nil {
+				return nil, err
+			}
 		}
 	case catalog.NodeRemoved:
 		if err = controller.MayRemove(st, id); err != nil {
@@ -60,7 +68,14 @@ func (b *Backend) AddDisk(ctx context.Context, r *atollv1.AddDiskRequest) (*atol
 	if err := b.opts.KeySource.CheckOutside(r.Path); err != nil {
 		return nil, err
 	}
+	label := className(r.DiskClass)
+	if err := b.checkLabel(label); err != nil {
+		return nil, err
+	}
 	id, err := b.disks.Add(ctx, r.Path)
+	if err == nil && label != "" {
+		err = api.WithHint(b.cat.SetNodeLabel(ctx, id, label), fmt.Sprintf(`the disk was added; run "atoll node set %d --class %s"`, id, label))
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -56,9 +56,15 @@ func (b *Backend) ActiveNodes() (n int) {
 }
 
 func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1.SetRedundancyRequest) (catalog.Medium, error) {
-	_, err := b.redundancy(r.Redundancy, 0)
-	if err == nil && r.Redundancy == "" {
+	var err error
+	switch {
+	case r.Redundancy != "":
+		_, err = b.redundancy(r.Redundancy, 0)
+	case !changesClasses(r):
 		err = fmt.Errorf("no redundancy: want replicas=N or ec=K+M: %w", atoll.ErrInvalid)
+	}
+	if err == nil && changesClasses(r) { // An older primary would ignore them.
+		err = b.requireClasses()
 	}
 	if err != nil {
 		return catalog.Medium{}, err
@@ -66,24 +72,38 @@ func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1
 	return naming.Find(ctx, b.cat, name)
 }
 
+// changePolicy applies a request to a record.
+func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetRedundancyRequest) (err error) {
+	now := settings.Of(*m)
+	p, classes := now.Redundancy, changeClasses(now.Classes, r.DiskClass, r.ColdClass, r.ColdAfter)
+	if r.Redundancy != "" {
+		if p, err = b.redundancy(r.Redundancy, 0); err != nil {
+			return err
+		}
+	}
+	if err := b.checkClasses(withClasses(p, classes), m.Policy); err != nil {
+		return err
+	}
+	return settings.Change(m, func(s *settings.Settings) { s.Redundancy, s.Classes = p, classes })
+}
+
 // setRedundancyHere is SetRedundancy at the primary. Existing data is converted in the background, and
 // the volume stays open for that.
 func (b *Backend) setRedundancyHere(ctx context.Context, rec catalog.Medium, r *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
-	p, err := b.redundancy(r.Redundancy, 0)
-	if err != nil {
-		return nil, err
-	}
 	o, err := b.volumes.Acquire(ctx, rec)
 	if err != nil {
 		return nil, err
 	}
 	defer o.Release()
 	var refused error
-	err = o.Medium().Update(ctx, func(m *catalog.Medium) {
-		refused = settings.Change(m, func(s *settings.Settings) { s.Redundancy = p })
-	})
+	err = o.Medium().Update(ctx, func(m *catalog.Medium) { refused = b.changePolicy(m, r) })
 	if err = cmp.Or(err, refused); err != nil {
-		return nil, naming.Named(fmt.Errorf("set redundancy of volume %q: %w", r.Name, err), rec)
+		return nil, naming.Named(fmt.Errorf("change %s: %w", naming.Called(rec), err), rec)
+	}
+	if o.Medium().OffClassAfterMark() { // The next write goes to the new class.
+		if err := o.Medium().SealOpen(ctx); err != nil {
+			b.log.Debug("open segments not sealed; retrying in the background", "medium", rec.ID, "err", err)
+		}
 	}
 	o.Volume().Reclaim()
 	return b.describe(o.Medium().Info()), nil

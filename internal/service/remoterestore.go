@@ -258,6 +258,8 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 		}
 		notes = append(notes, fmt.Sprintf("%s gets %s: there are too few nodes for its %s", m.Name, asked.Redundancy.Redundancy(), c.Meta.Redundancy))
 	}
+	classes, dropped := b.restoredClasses(m.Name, asked.Redundancy, asked.Classes)
+	asked.Classes, notes = classes, append(notes, dropped...)
 	if c.Meta.Encrypted && !b.volumes.MediumOptions().Encrypts() {
 		notes = append(notes, fmt.Sprintf("%s was encrypted at rest, and is not here: this cluster has no key", m.Name))
 	}

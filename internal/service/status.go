@@ -99,6 +99,7 @@ func (b *Backend) describeCluster(out *atollv1.GetStatusResponse) {
 	u, copies := st.SpaceUse(), int64(b.defaultReplicas())
 	out.RawTotalBytes, out.RawUsedBytes, out.RawReservedBytes, out.RawReclaimableBytes = u.Total, u.Used, u.Reserved, u.Reclaimable
 	out.DefaultReplicas, out.UsableTotalBytes, out.UsableFreeBytes = int32(copies), u.Total/copies, (u.Free+u.Reclaimable)/copies
+	out.Classes = b.classSpaces(st)
 	for _, p := range st.Processes {
 		out.Processes = append(out.Processes, &atollv1.Process{
 			Id: p.ID.String(), Host: p.Host, Pid: int32(p.PID), Roles: p.Roles, Api: p.API, Nbd: p.NBD, Wire: p.Wire,

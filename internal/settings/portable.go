@@ -18,6 +18,10 @@ type Portable struct {
 	Schedule    string            `json:"schedule,omitempty"`
 	Limits      map[string]Limit  `json:"limits,omitempty"`     // The keys are the names of qos.Kind.
 	Properties  map[string]string `json:"properties,omitempty"` // The keyspace is among them.
+
+	Class       string  `json:"class,omitempty"`
+	ColdClass   string  `json:"coldClass,omitempty"`
+	ColdSeconds float64 `json:"coldSeconds,omitempty"`
 }
 
 // Limit is a qos.Limit in Portable.
@@ -33,6 +37,7 @@ func Export(m catalog.Medium) Portable {
 	p := Portable{
 		Cache: string(s.Cache), Encrypted: m.Encrypted(), Description: s.Description, Quota: s.Quota, Schedule: s.Schedule,
 		Limits: map[string]Limit{}, Properties: Properties(m),
+		Class: s.Classes.Class, ColdClass: s.Classes.ColdClass, ColdSeconds: s.Classes.ColdAfter.Seconds(),
 	}
 	if s.Redundancy.Origin != catalog.OriginFewNodes {
 		p.Redundancy = s.Redundancy.Redundancy()
@@ -49,6 +54,7 @@ func Export(m catalog.Medium) Portable {
 // limit that it does not know.
 func (p Portable) Settings() Settings {
 	s := Settings{Cache: CacheMode(p.Cache), Description: p.Description, Quota: p.Quota, Schedule: p.Schedule}
+	s.Classes = catalog.Classes{Class: p.Class, ColdClass: p.ColdClass, ColdAfter: time.Duration(p.ColdSeconds * float64(time.Second))}
 	if policy, err := catalog.ParseRedundancy(p.Redundancy); err == nil {
 		s.Redundancy = policy
 	}
@@ -63,5 +69,6 @@ func (p Portable) Settings() Settings {
 // ForMirror leaves out what the operator of each cluster decides alone.
 func (p Portable) ForMirror() Portable {
 	p.Redundancy, p.Quota, p.Schedule, p.Limits = "", 0, "", nil
+	p.Class, p.ColdClass, p.ColdSeconds = "", "", 0
 	return p
 }

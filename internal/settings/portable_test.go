@@ -12,7 +12,7 @@ import (
 
 // A copy carries every setting, and a mirror every one that is not excused here.
 func TestEverySettingIsPortable(t *testing.T) {
-	notMirrored := []string{"redundancy", "atoll.limits", "atoll.quota", "atoll.schedule"}
+	notMirrored := []string{"redundancy", "classes", "atoll.limits", "atoll.quota", "atoll.schedule"}
 	for key, x := range samples() {
 		kind := cmp.Or(x.only, catalog.KindVolume)
 		var p Portable

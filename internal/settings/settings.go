@@ -18,7 +18,8 @@ type Settings struct {
 	Cache       CacheMode
 	Description string
 	Keyspace    Keyspace
-	Redundancy  catalog.Policy
+	Redundancy  catalog.Policy // Redundancy has no classes.
+	Classes     catalog.Classes
 	Limits      qos.Limits
 	Quota       int64  // Quota is in bytes, and 0 means no quota.
 	Schedule    string // Schedule has the syntax of ParseSchedule.
@@ -64,6 +65,11 @@ func declarations() []declaration {
 			field: func(s *Settings) *catalog.Policy { return &s.Redundancy }, codec: codec[catalog.Policy]{loadPolicy, storePolicy},
 			byDefault: catalog.Policy{Replicas: catalog.DefaultReplicas}, storeDefault: true, check: checkPolicy,
 		}),
+		// The caller checks that the cluster has the classes.
+		declare(rules{key: "classes", access: inPolicy, mutable: anytime, inherited: true}, value[catalog.Classes]{
+			field: func(s *Settings) *catalog.Classes { return &s.Classes }, codec: codec[catalog.Classes]{loadClasses, storeClasses},
+			check: catalog.Classes.Check,
+		}),
 		declare(rules{key: reserved + "limits", mutable: anytime}, value[qos.Limits]{
 			field: func(s *Settings) *qos.Limits { return &s.Limits }, codec: encoded(parseLimits, formatLimits),
 			check: func(l qos.Limits) error { return l.Check() },
@@ -87,14 +93,31 @@ func oneOf[T ~string](what string, a, b T) func(T) error {
 	}
 }
 
-func loadPolicy(m *catalog.Medium, _ string) catalog.Policy { return m.Policy }
+func loadPolicy(m *catalog.Medium, _ string) catalog.Policy {
+	p := m.Policy
+	p.Classes = catalog.Classes{}
+	return p
+}
 
-// storePolicy keeps the size of segments, and notes a code of which shards may remain.
+// storePolicy keeps the size of segments, and the classes.
 func storePolicy(m *catalog.Medium, _ string, p catalog.Policy) {
-	if old := m.Policy.Code(); m.Policy.IsCoded() && old != p.Code() && !slices.Contains(m.FormerCodes, old) {
+	p.Segment, p.Classes = cmp.Or(p.Segment, m.Policy.Segment), m.Policy.Classes
+	replacePolicy(m, p)
+}
+
+func loadClasses(m *catalog.Medium, _ string) catalog.Classes { return m.Policy.Classes }
+
+func storeClasses(m *catalog.Medium, _ string, c catalog.Classes) {
+	p := m.Policy
+	p.Classes = c
+	replacePolicy(m, p)
+}
+
+// replacePolicy notes a code of which shards may remain.
+func replacePolicy(m *catalog.Medium, p catalog.Policy) {
+	if old := m.Policy.SealedCode(); old.Data > 0 && old != p.SealedCode() && !slices.Contains(m.FormerCodes, old) {
 		m.FormerCodes = append(slices.Clone(m.FormerCodes), old)
 	}
-	p.Segment = cmp.Or(p.Segment, m.Policy.Segment)
 	m.Policy = p
 }
 

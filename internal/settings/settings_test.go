@@ -31,6 +31,8 @@ func samples() map[string]sample {
 			stored: "split", only: catalog.KindDB, inherited: true, mutable: never},
 		"redundancy": {byDefault: Settings{Redundancy: catalog.Policy{Replicas: 3}}, good: Settings{Redundancy: catalog.Policy{Replicas: 3, Data: 4, Parity: 2}},
 			bad: Settings{Redundancy: catalog.Policy{Replicas: 6}}, inherited: true, mutable: anytime},
+		"classes": {good: Settings{Classes: catalog.Classes{Class: "ssd", ColdClass: "hdd", ColdAfter: time.Hour}},
+			bad: Settings{Classes: catalog.Classes{Class: "ssd", ColdClass: "ssd"}}, inherited: true, mutable: anytime},
 		"atoll.limits": {good: Settings{Limits: qos.Limits{qos.IOPSTotal: {Rate: 100, Burst: 200, Length: 3 * time.Second}}},
 			bad: Settings{Limits: qos.Limits{qos.IOPSTotal: {Rate: -1}}}, stored: `{"iops_total":{"rate":100,"burst":200,"length":3}}`, mutable: anytime},
 		"atoll.quota":    {good: Settings{Quota: 1 << 20}, bad: Settings{Quota: -1}, stored: "1048576", mutable: anytime},

@@ -309,7 +309,7 @@ func (n *Nodes) PickCoded(ctx context.Context, data, parity int) (catalog.Copyse
 
 // pickAll is pick without suspected nodes.
 func (n *Nodes) pickAll(ctx context.Context, p catalog.Policy, class Class) (catalog.Copyset, error) {
-	if h := n.health(n.catalog.State(), nil, class); len(h.good) < p.Replicas && len(h.good)+h.full < p.Replicas {
+	if h := n.health(n.catalog.State(), nil, class); len(h.good) < p.Replicas && len(h.good)+len(h.full) < p.Replicas {
 		return catalog.Copyset{}, fmt.Errorf("place %d shards: %d healthy nodes, down or suspected: %v: %w", p.Replicas, len(h.good), h.down, atoll.ErrUnavailable)
 	}
 	return n.pick(ctx, p, nil, class)

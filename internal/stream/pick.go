@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 type health struct {
 	good    []catalog.Node // in ascending order of id
 	suspect []catalog.Node // up, but failed a short while ago
-	full    int            // up, but without room
+	full    []atoll.NodeID // up, but without room
 	down    []atoll.NodeID
 }
 
@@ -23,7 +24,8 @@ type health struct {
 // and not suspected, none of them in avoid. Among the ready copysets it chooses
 // at random, weighted by free space; when none will do it makes one of healthy
 // nodes on different hosts where possible, with fewer copies than the policy
-// asks for if need be, but at least DefaultMin. ErrNoSpace when only space is
+// asks for if need be, but at least DefaultMin. A policy's disk class gets as many of the
+// replicas as it can take, and other classes the rest. ErrNoSpace when only space is
 // missing, ErrUnavailable when there are too few healthy nodes.
 func (n *Nodes) Pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID) (catalog.Copyset, error) {
 	return n.pick(ctx, p, avoid, Ordinary)
@@ -38,13 +40,16 @@ func (n *Nodes) pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID
 		// Replicas on this server alone would tie the medium to a primary that others cannot reach.
 		return n.catalog.EnsureCopyset(ctx, n.spread(slices.Concat(h.good, h.suspect), want))
 	}
-	if set, ok := n.ready(st, h.good, want); ok {
+	if p.Class != "" && len(h.good) >= want {
+		return n.pickInClass(ctx, st, h.good, want, p.Class)
+	}
+	if set, ok := n.ready(st, h.good, want, nil); ok {
 		return set, nil
 	}
 	nodes := h.good
 	if len(nodes) < least {
-		if len(nodes)+h.full >= least && len(nodes)+len(h.suspect) < least {
-			return catalog.Copyset{}, fmt.Errorf("place %d replicas: %d nodes are full, %d have free space: %w", want, h.full, len(nodes), atoll.ErrNoSpace)
+		if len(nodes)+len(h.full) >= least && len(nodes)+len(h.suspect) < least {
+			return catalog.Copyset{}, fmt.Errorf("place %d replicas: %d nodes are full, %d have free space: %w", want, len(h.full), len(nodes), atoll.ErrNoSpace)
 		}
 		nodes = append(nodes, h.suspect...) // better a slow node than none
 	}
@@ -112,7 +117,7 @@ func (n *Nodes) health(st *catalog.State, avoid []atoll.NodeID, class Class) hea
 		case !rec.Up || rec.Report.ReadOnly:
 			h.down = append(h.down, id)
 		case rec.Report.Full && class == Ordinary || full:
-			h.full++
+			h.full = append(h.full, id)
 		case suspect:
 			h.suspect = append(h.suspect, rec)
 			h.down = append(h.down, id)
@@ -127,10 +132,11 @@ func (n *Nodes) health(st *catalog.State, avoid []atoll.NodeID, class Class) hea
 	return h
 }
 
-// ready chooses among the copysets of the right size whose members are all good.
-func (n *Nodes) ready(st *catalog.State, good []catalog.Node, want int) (catalog.Copyset, bool) {
+// ready chooses among the copysets of the right size whose members are all good, and which
+// suit unless that is nil.
+func (n *Nodes) ready(st *catalog.State, good []catalog.Node, want int, suit func(catalog.Copyset) bool) (catalog.Copyset, bool) {
 	free := make(map[atoll.NodeID]int64, len(good))
-	slow, _ := st.Slow()
+	slow := slowFor(st, good)
 	for _, rec := range good {
 		free[rec.ID] = appeal(rec, slow)
 	}
@@ -142,7 +148,7 @@ func (n *Nodes) ready(st *catalog.State, good []catalog.Node, want int) (catalog
 	total := int64(0)
 next:
 	for _, set := range st.Copysets {
-		if set.Retired || len(set.Moves) > 0 || len(set.Nodes) != want {
+		if set.Retired || len(set.Moves) > 0 || len(set.Nodes) != want || suit != nil && !suit(set) {
 			continue
 		}
 		weight := int64(1) << 50
@@ -169,6 +175,16 @@ next:
 	return all[0].set, true
 }
 
+// slowFor returns the slow nodes for a choice among some. Within one disk class only its own nodes count as peers.
+func slowFor(st *catalog.State, choice []catalog.Node) (slow []atoll.NodeID) {
+	if slices.ContainsFunc(choice, func(c catalog.Node) bool { return st.PeerClass(c) != st.PeerClass(choice[0]) }) {
+		slow, _ = catalog.SlowAmong(slices.Collect(maps.Values(st.Nodes)))
+	} else {
+		slow, _ = st.Slow()
+	}
+	return slow
+}
+
 // appeal weighs a node for new segments: by its free space, less while it has much
 // to do, and hardly at all when it is slower than its peers.
 func appeal(rec catalog.Node, slow []atoll.NodeID) int64 {
@@ -181,7 +197,7 @@ func appeal(rec catalog.Node, slow []atoll.NodeID) int64 {
 
 // spread chooses want of the nodes: at random by their appeal, other hosts first.
 func (n *Nodes) spread(nodes []catalog.Node, want int) []atoll.NodeID {
-	slow, _ := n.catalog.State().Slow()
+	slow := slowFor(n.catalog.State(), nodes)
 	left := slices.Clone(nodes)
 	var ids []atoll.NodeID
 	hosts := make(map[string]bool)

@@ -182,10 +182,13 @@ func (w *Writer) place(ctx context.Context, d demand) (set catalog.Copyset, size
 	return set, size, class, nil
 }
 
-// lacksSpace reports whether full nodes keep a class from getting all copies.
+// lacksSpace reports whether full nodes keep a class from getting all copies, or all in the
+// policy's disk class.
 func (n *Nodes) lacksSpace(p catalog.Policy, class Class) bool {
-	h := n.health(n.catalog.State(), nil, class)
-	return h.full > 0 && len(h.good) < p.Replicas
+	st := n.catalog.State()
+	all := n.health(st, nil, class)
+	lacks := func(h health) bool { return len(h.full) > 0 && len(h.good) < p.Replicas }
+	return lacks(all) || lacks(all.within(st, p.Class))
 }
 
 // adjustIdle has an unused segment sealed sooner while its nodes are short of space.

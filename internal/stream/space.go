@@ -31,6 +31,8 @@ type NodeSpace struct {
 	ID    atoll.NodeID
 	Total int64
 	Free  int64 // Free is the space above the reserve that users must leave, and negative inside it.
+
+	DiskClass string
 }
 
 // tight reports whether the node may be full before its next report arrives.
@@ -115,7 +117,7 @@ func (v *spaceView) of(rec *catalog.Node, now time.Time) NodeSpace {
 		}
 		e.report = *r
 	}
-	return NodeSpace{ID: rec.ID, Total: r.Total, Free: e.free - (e.taken - e.base)}
+	return NodeSpace{ID: rec.ID, Total: r.Total, Free: e.free - (e.taken - e.base), DiskClass: rec.Class()}
 }
 
 // Space returns the space of the nodes that take segments and have reported, most free first. It does not
@@ -123,7 +125,7 @@ func (v *spaceView) of(rec *catalog.Node, now time.Time) NodeSpace {
 // space is short.
 func (n *Nodes) Space() []NodeSpace {
 	list, due := n.estimate()
-	if due {
+	if len(due) > 0 {
 		n.kickPoll()
 	}
 	return list
@@ -135,7 +137,7 @@ func (n *Nodes) RefreshSpace(ctx context.Context) {
 	n.space.mu.Lock()
 	done := n.space.mu.done
 	n.space.mu.Unlock()
-	if _, due := n.estimate(); !due {
+	if _, due := n.estimate(); len(due) == 0 {
 		return
 	}
 	n.kickPoll()
@@ -160,8 +162,8 @@ func (n *Nodes) Account(set atoll.CopysetID, bytes int64) {
 	}
 }
 
-// estimate returns the list for Space, and reports whether it is time to poll the nodes.
-func (n *Nodes) estimate() (list []NodeSpace, due bool) {
+// estimate returns the list for Space, and the nodes that it is time to poll.
+func (n *Nodes) estimate() (list, due []NodeSpace) {
 	st, now := n.catalog.State(), time.Now()
 	list = make([]NodeSpace, 0, len(st.Nodes))
 	n.space.mu.Lock()
@@ -173,12 +175,18 @@ func (n *Nodes) estimate() (list []NodeSpace, due bool) {
 	age := now.Sub(n.space.mu.polled)
 	n.space.mu.Unlock()
 	slices.SortFunc(list, func(a, b NodeSpace) int { return cmp.Or(cmp.Compare(b.Free, a.Free), cmp.Compare(a.ID, b.ID)) })
-	if len(list) == 0 {
-		return nil, false
+	for _, group := range n.SpaceGroups(list) {
+		last := group[min(len(group), atoll.MaxCopies)-1]
+		if every := min(pollEvery*time.Duration(max(last.Total/pollPer, 1)), time.Second); !last.tight() || age < every {
+			continue
+		}
+		for _, s := range group[:min(len(group), pollNodes)] {
+			if !slices.Contains(due, s) {
+				due = append(due, s)
+			}
+		}
 	}
-	last := list[min(len(list), atoll.MaxCopies)-1]
-	every := min(pollEvery*time.Duration(max(last.Total/pollPer, 1)), time.Second)
-	return list, last.tight() && age >= every
+	return list, due
 }
 
 // minSpace returns the space of the fullest of some nodes; zeros if none has reported.
@@ -206,10 +214,10 @@ func (n *Nodes) runPolls() {
 		case <-n.ctx.Done():
 			return
 		}
-		if list, due := n.estimate(); due {
+		if _, due := n.estimate(); len(due) > 0 {
 			var wg sync.WaitGroup
 			begun := time.Now()
-			for _, s := range list[:min(len(list), pollNodes)] {
+			for _, s := range due {
 				wg.Go(func() { n.poll(s) })
 			}
 			wg.Wait()

@@ -58,6 +58,8 @@ type WriterOptions struct {
 	// Replicas returns the number of copies if that may change while the writer is open.
 	// Nil: that of Policy.
 	Replicas func() int
+	// DiskClass returns the disk class if that may change while the writer is open. Nil: that of Policy.
+	DiskClass func() string
 	// Cipher tells how a segment that the Registry has entered is encrypted. It must be
 	// fast. Nil: none is.
 	Cipher func(atoll.SegmentID) crypt.Segment
@@ -372,6 +374,9 @@ func (w *Writer) Close(ctx context.Context) error {
 // policy returns the policy for the next segment.
 func (w *Writer) policy() catalog.Policy {
 	p := w.opts.Policy
+	if w.opts.DiskClass != nil {
+		p.Class = w.opts.DiskClass()
+	}
 	if w.opts.Replicas != nil {
 		if n := w.opts.Replicas(); n != p.Replicas {
 			p.Replicas, p.MinReplicas = n, 0

@@ -101,7 +101,9 @@ func (v *Volume) Space() (total, free int64) {
 	copies := int64(max(r.Copies, 1))
 	total = r.Capacity
 	free = r.Available + (use.Open+use.Reclaimable+v.pool.remote.Reclaimable())/copies - v.pool.owed.Load()
-	if p := v.store.Info().Policy; p.Data > 0 {
+	if p := v.store.Info().Policy; p.ColdClass != "" {
+		total, free = total+r.ColdCapacity, max(free, 0)+r.ColdAvailable
+	} else if p.Data > 0 {
 		data, shards := int64(p.Data), int64(p.Data+p.Parity)
 		total, free = total*copies/shards*data, free*copies/shards*data
 	}
@@ -140,7 +142,7 @@ func (v *Volume) awaitAdmission(ctx context.Context, n int64, try func() int64) 
 		}
 		missing -= v.pool.departed.Load() - arrived // Bytes in flight may have been counted twice.
 		if missing > 0 && !coming.covers(missing*v.admission.copies.Load()) || time.Now().After(until) {
-			return fmt.Errorf("add %d bytes to medium %v: the cluster is full: %w", n, v.id, atoll.ErrNoSpace)
+			return fmt.Errorf("add %d bytes to medium %v: %s is full: %w", n, v.id, v.fullPart(), atoll.ErrNoSpace)
 		}
 		if !v.awaitSpace(ctx) {
 			if v.ctx.Err() != nil {

@@ -33,6 +33,9 @@ func (v *Volume) recode(ctx context.Context) time.Duration {
 }
 
 func (v *Volume) recodeOnce(ctx context.Context) (did bool, err error) {
+	if err := v.prepareClasses(ctx); err != nil {
+		return false, err
+	}
 	if list := v.store.Miscoded(1); len(list) > 0 {
 		return v.recompact(ctx, list)
 	}
@@ -59,10 +62,10 @@ func (v *Volume) recompact(ctx context.Context, list []medium.Victim) (bool, err
 	return true, err
 }
 
-// move empties segments: into a coded one if the volume is coded, unless there are
+// move empties segments: into a coded one if they belong there, unless there are
 // too few nodes for that and only one is to be emptied.
 func (v *Volume) move(ctx context.Context, cargo []medium.Cargo) error {
-	if v.store.Info().Policy.IsCoded() {
+	if len(cargo) > 1 && v.store.Info().Policy.SealedCode().Data > 0 || v.encodes(cargo[0].Ordinal) {
 		_, err := v.store.Encode(ctx, cargo)
 		if !errors.Is(err, atoll.ErrUnavailable) || len(cargo) > 1 {
 			return err

@@ -81,7 +81,7 @@ type Use struct {
 	Open        int64 // Open is the space set aside for open segments and not written yet.
 	Reclaimable int64 // Reclaimable is dead space that is worth compacting on a full cluster.
 
-	Coming  int64 // Coming is the part of Open and Reclaimable that a writer can wait for.
+	Coming  int64 // Coming is what a writer can wait for: part of Open and Reclaimable, and data that leaves for a cold class.
 	Pending int   // Pending counts the volumes with due or running work whose gain is unknown.
 
 	idle int64 // idle is the part of one volume's Coming that is in open segments.
@@ -267,7 +267,7 @@ func (v *Volume) use() Use {
 	working := r.reapDue.Load() || r.working.Load() > 0 || v.overwritten()
 	g := v.store.Garbage()
 	open := v.store.Unfilled(catalog.Hot) + v.store.Unfilled(catalog.Bulk)
-	u := Use{Open: open, Reclaimable: dead + g.Ready + g.Marked, Coming: dead + g.Ready}
+	u := Use{Open: open, Reclaimable: dead + g.Ready + g.Marked, Coming: dead + g.Ready + g.Cooling}
 	if g.Marked >= markedBytes {
 		u.Coming += g.Marked
 	}

@@ -233,7 +233,7 @@ func (v *Volume) hurry() {
 	} else if v.overwritten() {
 		v.kickCheckpoint()
 	}
-	if g.Ready > 0 {
+	if g.Ready+g.Cooling > 0 {
 		v.kickReclaim()
 	}
 }
@@ -301,6 +301,8 @@ func (v *Volume) compactor(first bool) {
 			if first && !hurry && rest == easyRest {
 				rest = v.recode(ctx)
 				v.reorderIfIdle(ctx)
+			} else if first && hurry && v.store.Garbage().Cooling > 0 {
+				rest = min(rest, v.recode(ctx))
 			}
 			next = time.Now().Add(rest)
 		}
@@ -310,7 +312,7 @@ func (v *Volume) compactor(first bool) {
 // idleUnderPressure reports whether a volume has nothing to compact and no writer that
 // could change that.
 func (v *Volume) idleUnderPressure() bool {
-	return v.quiet() && len(v.store.Victims(1)) == 0
+	return v.quiet() && len(v.store.Victims(1)) == 0 && v.store.Garbage().Cooling == 0
 }
 
 // compactOne compacts one segment, if one is worth it, and returns how long to

@@ -58,7 +58,7 @@ func (v *Volume) Reorder(ctx context.Context, leaves []uint32, limit int64) (don
 
 func (v *Volume) reorderable() bool {
 	rec := v.store.Info()
-	return !v.opts.ReadOnly && rec.Kind == catalog.KindVolume && !rec.Policy.IsCoded() && !(rec.Encrypted() && rec.Plaintext)
+	return !v.opts.ReadOnly && rec.Kind == catalog.KindVolume && rec.Policy.SealedCode().Data == 0 && !(rec.Encrypted() && rec.Plaintext)
 }
 
 // canSpare reports whether space stays plentiful with so many bytes less.

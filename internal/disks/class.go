@@ -1,0 +1,86 @@
+package disks
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// These are the classes that are detected.
+const (
+	classSSD = "ssd"
+	classHDD = "hdd"
+)
+
+// maxStack bounds the depth of devices that are built on others.
+const maxStack = 16
+
+// detectClass returns the class of the disk under a directory, or "" if the kernel does not say.
+func detectClass(dir string, device uint64) string {
+	if class := deviceClass(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(device), unix.Minor(device)), maxStack); class != "" {
+		return class
+	}
+	// Btrfs has device numbers of its own.
+	mounts, _ := os.ReadFile("/proc/self/mounts") // Without the table the class is unknown.
+	dir, _ = filepath.EvalSymlinks(dir)
+	source, err := filepath.EvalSymlinks(mountSource(string(mounts), dir))
+	if err != nil || !strings.HasPrefix(source, "/dev/") {
+		return ""
+	}
+	return deviceClass("/sys/class/block/"+filepath.Base(source), maxStack)
+}
+
+// mountSource returns the source of the innermost and latest mount that contains dir, given /proc/self/mounts.
+func mountSource(mounts, dir string) (source string) {
+	longest := 0
+	for line := range strings.Lines(mounts) {
+		f := strings.Fields(line)
+		if len(f) < 2 {
+			continue
+		}
+		point := strings.TrimSuffix(strings.ReplaceAll(f[1], `\040`, " "), "/") + "/"
+		if strings.HasPrefix(dir+"/", point) && len(point) >= longest {
+			source, longest = f[0], len(point)
+		}
+	}
+	return source
+}
+
+// deviceClass returns the class of a block device, given its directory in sysfs. A partition has the class of
+// its disk. A device-mapper or md device is hdd if any device under it is.
+func deviceClass(dir string, depth int) string {
+	dir, err := filepath.EvalSymlinks(dir)
+	if err != nil || depth == 0 {
+		return ""
+	}
+	if _, err := os.Stat(filepath.Join(dir, "partition")); err == nil {
+		dir = filepath.Dir(dir)
+	}
+	class := ""
+	lower, _ := os.ReadDir(filepath.Join(dir, "slaves")) // A plain disk has none.
+	for _, d := range lower {
+		switch deviceClass(filepath.Join(dir, "slaves", d.Name()), depth-1) {
+		case classHDD:
+			return classHDD
+		case classSSD:
+			class = classSSD
+		}
+	}
+	if class != "" {
+		return class
+	}
+	text, _ := os.ReadFile(filepath.Join(dir, "queue", "rotational")) // Without the file the class is unknown.
+	return map[string]string{"0": classSSD, "1": classHDD}[strings.TrimSpace(string(text))]
+}
+
+// keepDetected records a node's detected class again after an older server has dropped it.
+func (d *Set) keepDetected(ctx context.Context, k *Disk) error {
+	if n, known := d.cat.State().Nodes[k.Record.ID]; !known || n.Detected == k.Record.Detected || d.removed(n.ID) {
+		return nil
+	}
+	return d.cat.SetNodeDetected(ctx, k.Record.ID, k.Record.Detected)
+}

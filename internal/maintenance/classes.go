@@ -1,0 +1,124 @@
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/retry"
+)
+
+const (
+	// classPass is how many media one pass looks at, and classTime bounds the visit of one.
+	classPass = 256
+	classTime = 30 * time.Second
+	// classAgain is the pause after a visit that was of no use. A change of the nodes ends it.
+	classAgain = time.Minute
+)
+
+// classMover opens the closed media whose data has to move to another disk class. Open ones see to that
+// themselves. One goroutine uses it.
+type classMover struct {
+	w      *Worker
+	after  string                       // The round continues after this name.
+	layout uint32                       // layout is the State.ClassLayout for which paused holds.
+	paused map[atoll.MediumID]time.Time // These media are not visited before then.
+}
+
+// moveClasses runs a classMover while this process leads.
+func (w *Worker) moveClasses(ctx context.Context) {
+	c := &classMover{w: w, paused: map[atoll.MediumID]time.Time{}}
+	for range retry.Every(ctx, tendEvery) {
+		if st := w.cat.State(); !w.leads() || len(st.Classes) == 0 || st.Restored != nil {
+			continue
+		}
+		if err := c.pass(ctx); err != nil && ctx.Err() == nil {
+			w.log.Debug("closed media not checked for their disk classes; retrying", "err", err)
+		}
+	}
+}
+
+// pass visits those of the next media that need it.
+func (c *classMover) pass(ctx context.Context) error {
+	media, err := c.w.cat.Media(ctx, c.after, classPass)
+	if err != nil {
+		return err
+	}
+	if c.after = ""; len(media) == classPass {
+		c.after = media[classPass-1].Name
+	}
+	st := c.w.cat.State()
+	layout := st.ClassLayout()
+	maps.DeleteFunc(c.paused, func(_ atoll.MediumID, until time.Time) bool { return layout != c.layout || time.Now().After(until) })
+	c.layout = layout
+	media = slices.DeleteFunc(media, func(m catalog.Medium) bool { return !m.Policy.HasClasses() || !c.paused[m.ID].IsZero() })
+	ids := make([]atoll.MediumID, len(media))
+	for i, m := range media {
+		ids[i] = m.ID
+	}
+	heads, err := c.w.cat.HeadsOf(ctx, ids)
+	if err != nil {
+		return err
+	}
+	for _, m := range media {
+		if !c.w.leads() || !needsVisit(st, layout, m.Policy, heads[m.ID], time.Now()) {
+			continue
+		}
+		if err := c.visit(ctx, m); err != nil && ctx.Err() == nil && !errors.Is(err, atoll.ErrBusy) && !errors.Is(err, atoll.ErrNotExist) {
+			c.w.log.Warn("data of a closed medium not moved to its disk class; retrying", "medium", m.ID, "err", err)
+		}
+	}
+	return nil
+}
+
+// needsVisit reports whether a medium is closed, and may have data that belongs on another class by now.
+func needsVisit(st *catalog.State, layout uint32, p catalog.Policy, h catalog.Head, now time.Time) bool {
+	if _, open := st.Processes[h.Process]; open || h.Epoch == 0 {
+		return false
+	}
+	if h.Summary == nil { // Its primary has crashed.
+		return true
+	}
+	s := h.Summary.Classes
+	return s.Layout != layout || s.Misplaced > 0 || !s.Due.IsZero() && (!now.Before(s.Due) || crowdedClass(st, p.Class))
+}
+
+// crowdedClass reports whether a node of a class is so full that data may go to a cold class early.
+func crowdedClass(st *catalog.State, class string) bool {
+	for id, n := range st.Nodes {
+		full := float64(n.Report.Total-n.Report.Free) > medium.CoolEarly*float64(n.Report.Total)
+		if full && n.State == catalog.NodeActive && st.CountInClass([]atoll.NodeID{id}, class) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// visit keeps a medium open while its data moves, unless another server wants it.
+func (c *classMover) visit(ctx context.Context, rec catalog.Medium) error {
+	if p, err := c.w.volumes.PrimaryOf(ctx, rec.ID); err != nil || p != nil || c.w.volumes.Has(rec.ID) {
+		return err
+	}
+	onTrack := false
+	defer func() {
+		if !onTrack {
+			c.paused[rec.ID] = time.Now().Add(classAgain)
+		}
+	}()
+	return c.w.volumes.Borrow(ctx, rec, classTime, func(ctx context.Context, o *mediaset.Handle) error {
+		if err := o.Medium().LearnAges(ctx); err != nil {
+			return err
+		}
+		o.Volume().Reclaim()
+		err := mediaset.Poll(ctx, o, func() bool { return !o.Recoding() })
+		s := o.Medium().ClassSummary()
+		onTrack = o.Medium().Stats().Moved > 0 || s.Misplaced == 0 && s.Due.After(time.Now()) && !crowdedClass(c.w.cat.State(), rec.Policy.Class)
+		return err
+	})
+}

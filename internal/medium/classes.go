@@ -1,0 +1,276 @@
+package medium
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"sort"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/segment"
+	"github.com/atollstore/atoll/internal/stream"
+)
+
+const (
+	// CoolEarly is the pressure on a medium's class from which sealed data goes to the cold class whatever its age.
+	CoolEarly = 0.75
+	// moveBelow is the pressure on a medium's class up to which existing data moves there. The rest is for new writes.
+	moveBelow = 0.9
+	// longestCopy is the longest segment that surely fits into one shard of a code 1+M.
+	longestCopy = atoll.MaxSegmentBlocks / 4 * 3
+)
+
+// ages is what is known of the age of segments.
+type ages struct {
+	after time.Duration // The other fields hold for this Policy.ColdAfter.
+	below atoll.Ordinal // Segments below this ordinal have reached that age.
+	next  time.Time     // No other segment reaches it before this time.
+}
+
+// routing decides where segments belong, from one look at the policy and the nodes. Its methods
+// need Medium.mu.
+type routing struct {
+	m      *Medium
+	st     *catalog.State
+	policy catalog.Policy
+	code   catalog.Code  // code is the policy's SealedCode.
+	aged   atoll.Ordinal // The data of segments below this ordinal belongs on the cold class.
+	early  bool          // Space is short, so age does not count.
+
+	takesReplicas bool // The class can take existing data as replicas.
+	takesShards   bool // The class for shards can take more data.
+	compactsCoded bool // It can at least replace a coded segment by a smaller one.
+}
+
+func (m *Medium) routing() routing {
+	p, nodes := m.Info().Policy, m.opts.Nodes
+	r := routing{m: m, st: m.opts.Catalog.State(), policy: p, code: p.SealedCode(), takesReplicas: true, takesShards: true, compactsCoded: true}
+	if !p.HasClasses() {
+		return r
+	}
+	pressure := m.Pressure()
+	if p.Class != "" {
+		r.takesReplicas = pressure < moveBelow && nodes.ClassReady(p.Class, p.Replicas, stream.Ordinary)
+	}
+	if shards := r.code.Data + r.code.Parity; shards > 0 {
+		r.compactsCoded = nodes.ClassReady(p.ShardClass(), shards, stream.Admitted)
+		r.takesShards = r.compactsCoded && (p.ColdClass == "" || nodes.ClassReady(p.ColdClass, shards, stream.Ordinary))
+	}
+	r.early = p.ColdClass != "" && pressure >= CoolEarly
+	if a := m.knownAges(); r.early || p.ColdAfter == 0 {
+		r.aged = math.MaxUint32
+	} else {
+		r.aged = a.below
+	}
+	return r
+}
+
+// knownAges returns what LearnAges has found for the present policy.
+func (m *Medium) knownAges() ages {
+	if a := m.ages.Load(); a != nil && a.after == m.Info().Policy.ColdAfter {
+		return *a
+	}
+	return ages{}
+}
+
+// holds reports whether a segment has blocks that were first written to a lane. Data is first written to the hot
+// lane, and the kind's map to the bulk lane.
+func (t *table) holds(o atoll.Ordinal, first catalog.Lane) bool {
+	for from := range t.moved[o] {
+		if _, lane, _ := t.at(from).get(); lane == first {
+			return true
+		}
+	}
+	_, lane, _ := t.at(o).get()
+	return lane == first
+}
+
+// belongsCoded reports whether what lives in a segment belongs in a coded one.
+func (r *routing) belongsCoded(o atoll.Ordinal, s *slot) bool {
+	switch {
+	case r.code.Data == 0 || r.policy.ColdClass == "":
+		return r.code.Data != 0
+	case s.code().Data != 0:
+		return r.code.Data > 1 || s.length <= longestCopy
+	}
+	return o < r.aged && r.m.table.holds(o, catalog.Hot)
+}
+
+// encodes reports whether compacting a segment now makes a coded one.
+func (r *routing) encodes(o atoll.Ordinal, s *slot) bool {
+	return r.belongsCoded(o, s) && (r.takesShards || s.code().Data != 0)
+}
+
+// hasTarget reports whether the class to which compaction would take a segment can take it.
+func (r *routing) hasTarget(o atoll.Ordinal, s *slot) bool {
+	if r.encodes(o, s) {
+		return r.takesShards
+	}
+	return r.takesReplicas
+}
+
+// offClass reports whether a segment has a replica or shard outside its class, and whether the leader
+// replaces that member of the copyset.
+func (r *routing) offClass(s *slot) (off, leaders bool) {
+	_, lane, id := s.get()
+	class, set := r.policy.Class, r.st.Copysets[id]
+	if lane == catalog.Shards {
+		class = r.policy.ShardClass()
+	}
+	return r.st.CountInClass(set.Nodes, class) < len(set.Nodes), set.Class == class
+}
+
+// mustMove reports whether compaction has to empty a segment for the sake of its classes.
+func (r *routing) mustMove(o atoll.Ordinal, s *slot) bool {
+	if !r.policy.HasClasses() {
+		return false
+	}
+	off, leaders := r.offClass(s)
+	return off && !leaders || r.policy.ColdClass != "" && s.code().Data != 0 && r.m.table.holds(o, catalog.Bulk)
+}
+
+// Encodes reports whether a segment is to be compacted by Encode rather than by Move.
+func (m *Medium) Encodes(o atoll.Ordinal) bool {
+	r := m.routing()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.table.at(o)
+	return s != nil && r.encodes(o, s)
+}
+
+// OffClassAfterMark reports whether segments could move to their class after SealOpen and a checkpoint.
+func (m *Medium) OffClassAfterMark() (some bool) {
+	if m.Info().Policy.Class == "" {
+		return false
+	}
+	r := m.routing()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.table.each(func(o atoll.Ordinal, s *slot) {
+		st, lane, _ := s.get()
+		recent := st == stateOpen && lane != catalog.Shards || st == stateLive && !m.before(&m.mu.man.Mark, lane, o)
+		some = some || recent && r.takesReplicas && r.mustMove(o, s)
+	})
+	return some
+}
+
+// ClassSummary counts the medium's own bytes by where they are and belong. Its cost is proportional to the
+// number of segments.
+func (m *Medium) ClassSummary() (out catalog.ClassSummary) {
+	if !m.Info().Policy.HasClasses() {
+		return out
+	}
+	r, u, written := m.routing(), m.uncoded(), m.tails()
+	cools, waits := r.policy.ColdClass != "", false
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	total, usual := m.table.spread(), m.usual()
+	m.table.each(func(o atoll.Ordinal, s *slot) {
+		st, lane, _ := s.get()
+		length := s.length
+		if st == stateOpen {
+			length = written[o]
+		} else if _, movable := m.judge(o, s, usual, total); st != stateLive || !movable && m.before(&m.mu.man.Mark, lane, o) {
+			return
+		}
+		off, _ := r.offClass(s)
+		switch coded := s.code().Data != 0; {
+		case off || r.mustMove(o, s) || coded && s.code() != r.code:
+			out.Misplaced += length.Bytes()
+		case !cools || length == 0:
+		case coded:
+			out.Cold += length.Bytes()
+		case st == stateOpen || !r.belongsCoded(o, s):
+			waits = waits || m.table.holds(o, catalog.Hot)
+		case u.worth():
+			out.Misplaced += length.Bytes()
+		}
+	})
+	if out.Layout = r.st.ClassLayout(); waits {
+		if out.Due = m.knownAges().next; out.Due.IsZero() {
+			out.Due = time.Now().UTC()
+		}
+	}
+	return out
+}
+
+// cooling returns the bytes that are about to leave the medium's class because it is short of space.
+func (m *Medium) cooling() int64 {
+	if m.Info().Policy.ColdClass == "" || m.Pressure() < CoolEarly {
+		return 0
+	}
+	if u := m.uncoded(); u.worth() && !u.blocked {
+		return (u.waiting + u.late).Bytes()
+	}
+	return 0
+}
+
+// LearnAges finds the segments that have reached the age for the cold class. Ordinals follow the order of
+// writing, so it reads the batch headers of only a few segments, and of none while no segment can be due.
+func (m *Medium) LearnAges(ctx context.Context) (err error) {
+	now, a := time.Now(), m.knownAges()
+	if a.after = m.Info().Policy.ColdAfter; a.after == 0 || now.Before(a.next) {
+		return nil
+	}
+	open := lowest(m.own.head(), catalog.Hot)
+	var list []catalog.Sealed
+	m.mu.Lock()
+	m.table.each(func(o atoll.Ordinal, s *slot) {
+		if st, lane, _ := s.get(); o >= a.below && o < open && st == stateLive && lane != catalog.Shards && m.table.holds(o, catalog.Hot) {
+			list = append(list, catalog.Sealed{Seg: s.body(m.id, o).seg, Length: s.length})
+		}
+	})
+	m.mu.Unlock()
+	a.next = now.Add(min(a.after, m.opts.Idle)) // An open segment may have been written long ago.
+	if open == m.own.head().Next {
+		a.next = now.Add(a.after)
+	}
+	aged := sort.Search(len(list), func(i int) bool {
+		var written time.Time
+		if err == nil {
+			written, err = m.lastWrite(ctx, list[i])
+		}
+		due := written.Add(a.after)
+		if !due.After(now) {
+			return false
+		}
+		if a.next = due; written.After(now) { // The clock of an earlier primary was ahead.
+			a.next = now.Add(a.after)
+		}
+		return true
+	})
+	if err != nil {
+		return fmt.Errorf("find the age of segments of medium %v: %w", m.id, err)
+	}
+	if aged > 0 {
+		a.below = list[aged-1].Seg.Ordinal + 1
+	}
+	m.ages.Store(&a)
+	return nil
+}
+
+// lastWrite returns when the last batch of a sealed segment was written.
+func (m *Medium) lastWrite(ctx context.Context, s catalog.Sealed) (at time.Time, err error) {
+	err = m.opts.Nodes.Headers(ctx, s.Seg, 0, s.Length, func(h segment.Header) error {
+		at = h.Head().Clock
+		return nil
+	})
+	return at, err
+}
+
+// splitMap separates the runs of the kind's map from those of its data, if the map stays on another class.
+func (m *Medium) splitMap(live []Run) (data, pages []Run) {
+	if m.Info().Policy.ColdClass == "" {
+		return live, nil
+	}
+	for _, r := range live {
+		if _, lane, _ := m.table.at(r.Ordinal).get(); lane == catalog.Bulk {
+			pages = append(pages, r)
+		} else {
+			data = append(data, r)
+		}
+	}
+	return data, pages
+}

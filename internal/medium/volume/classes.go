@@ -1,0 +1,38 @@
+package volume
+
+import (
+	"context"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// prepareClasses lets Miscoded and Uncoded list the segments that belong on another disk class by now.
+func (v *Volume) prepareClasses(ctx context.Context) error {
+	m, ok := v.store.(onMedium)
+	if !ok || !m.Info().Policy.HasClasses() {
+		return nil
+	}
+	if err := m.LearnAges(ctx); err != nil || !m.OffClassAfterMark() {
+		return err
+	}
+	if err := m.SealOpen(ctx); err != nil {
+		return err
+	}
+	return v.checkpoint(ctx)
+}
+
+// encodes reports whether a segment is compacted into a coded one.
+func (v *Volume) encodes(o atoll.Ordinal) bool {
+	if m, ok := v.store.(onMedium); ok {
+		return m.Encodes(o)
+	}
+	return v.store.Info().Policy.IsCoded()
+}
+
+// fullPart names what is full when the volume finds no space.
+func (v *Volume) fullPart() string {
+	if class := v.store.Info().Policy.Class; class != "" {
+		return "disk class " + class
+	}
+	return "the cluster"
+}

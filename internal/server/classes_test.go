@@ -1,0 +1,394 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/tiertest"
+)
+
+// classCluster is a server whose nodes have the classes fast and slow.
+type classCluster struct {
+	*Server
+	t   *testing.T
+	dir string
+}
+
+// newClassCluster starts a server with so many fast nodes, followed by so many slow ones.
+func newClassCluster(t *testing.T, fast, slow int, args ...string) *classCluster {
+	tiertest.Extended(t)
+	t.Parallel()
+	dir := testDir(t)
+	args = append([]string{"--disk-limit", "256M", "--repair-after", "1s", "--evict-after", "1s"}, args...)
+	for i := range fast + slow {
+		args = append(args, "--disk", fmt.Sprintf("%s/disk%d", dir, i+1))
+	}
+	c := &classCluster{start(t, testConfig(t, dir, args...), Options{Faults: true}), t, dir}
+	for id := 1; id <= fast+slow; id++ {
+		c.label(id, map[bool]string{true: "fast", false: "slow"}[id <= fast])
+	}
+	return c
+}
+
+func (c *classCluster) label(id int, class string) {
+	c.t.Helper()
+	_, err := c.control.SetNode(c.t.Context(), &atollv1.SetNodeRequest{Id: uint32(id), DiskClass: &class})
+	noError(c.t, err)
+}
+
+// fill creates a volume and writes so many MiB to it durably.
+func (c *classCluster) fill(r *atollv1.CreateVolumeRequest, mib int) {
+	c.t.Helper()
+	r.SizeBytes = 1 << 30
+	_, err := c.control.CreateVolume(c.t.Context(), r)
+	noError(c.t, err)
+	c.write(r.Name, mib, 1)
+}
+
+func (c *classCluster) write(name string, mib int, seed uint64) {
+	c.t.Helper()
+	dev := open(c.t, c.Server, name)
+	defer export.Release(dev)
+	noise(c.t, dev, mib, seed)
+	noError(c.t, dev.Flush(c.t.Context()))
+}
+
+// check reads a volume back from the disks, and has all its replicas and shards verified.
+func (c *classCluster) check(name string, mib int, seed uint64) {
+	c.t.Helper()
+	c.close(name)
+	cache := c.volumes.VolumeOptions(c.record(name).ID).Cache
+	cache.Resize(0)
+	cache.Resize(16 << 20)
+	dev := open(c.t, c.Server, name)
+	defer export.Release(dev)
+	same(c.t, dev, mib, seed)
+	if r, err := c.control.CheckVolume(c.t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true}); err != nil || len(r.Problems) > 0 {
+		c.t.Fatalf("check of %s: %v, %v", name, r, err)
+	}
+}
+
+func (c *classCluster) record(name string) catalog.Medium {
+	c.t.Helper()
+	rec, err := naming.Find(c.t.Context(), c.cat, name)
+	noError(c.t, err)
+	return rec
+}
+
+func (c *classCluster) close(name string) {
+	c.t.Helper()
+	id := c.record(name).ID
+	eventually(c.t, "closed", func() bool { return c.volumes.CloseID(c.t.Context(), id) || !c.volumes.Has(id) })
+}
+
+func (c *classCluster) set(r *atollv1.SetRedundancyRequest) {
+	c.t.Helper()
+	_, err := c.control.SetRedundancy(c.t.Context(), r)
+	noError(c.t, err)
+}
+
+func (c *classCluster) inject(fault string, ids ...atoll.NodeID) {
+	c.t.Helper()
+	for _, id := range ids {
+		_, err := c.control.Inject(c.t.Context(), id, fault, 0)
+		noError(c.t, err)
+	}
+}
+
+// stored asks the nodes that are up how many bytes of a medium each class holds. fewest is the smallest number
+// of replicas or shards that a segment has on them.
+func (c *classCluster) stored(name string) (byClass map[string]int64, fewest int) {
+	c.t.Helper()
+	medium, st := c.record(name).ID, c.cat.State()
+	byClass, replicas := map[string]int64{}, map[atoll.SegmentID]int{}
+	for id, n := range st.Nodes {
+		if !n.Up {
+			continue
+		}
+		list, err := c.nodes.ListNode(c.t.Context(), id, nil)
+		if err != nil {
+			return nil, 0
+		}
+		for _, r := range list {
+			if r.Seg.Medium == medium && r.Length > 0 {
+				byClass[n.Class()] += r.Length.Bytes()
+				replicas[r.Seg]++
+			}
+		}
+	}
+	if len(replicas) == 0 {
+		return byClass, 0
+	}
+	return byClass, slices.Min(slices.Collect(maps.Values(replicas)))
+}
+
+// await waits until each class holds from so many MiB of a medium to 2 MiB more, nothing for -1, and every segment
+// is on three nodes. If the medium is open, it is spared the pause between its looks for work.
+func (c *classCluster) await(name string, fast, slow int64) {
+	c.t.Helper()
+	var byClass map[string]int64
+	fewest := 0
+	defer func() {
+		if c.t.Failed() {
+			c.t.Logf("%s has %v, at least %d times; %v", name, byClass, fewest, c.monitor.Health().Problems)
+		}
+	}()
+	about := func(bytes, mib int64) bool {
+		return mib < 0 && bytes == 0 || mib >= 0 && bytes >= mib<<20 && bytes <= (mib+2)<<20
+	}
+	eventually(c.t, fmt.Sprintf("%s has %d MiB on fast and %d on slow nodes", name, fast, slow), func() bool {
+		if o := c.volumes.Lookup(c.record(name).ID); o != nil {
+			o.Volume().Reclaim()
+		}
+		byClass, fewest = c.stored(name)
+		return about(byClass["fast"], fast) && about(byClass["slow"], slow) && fewest >= 3
+	})
+}
+
+func (c *classCluster) awaitProblem(code string, listed bool) {
+	c.t.Helper()
+	eventually(c.t, fmt.Sprintf("%s listed: %v", code, listed), func() bool { return listsProblem(c.Server, code) == listed })
+}
+
+func (c *classCluster) info(name string) *atollv1.Volume {
+	c.t.Helper()
+	v, err := c.control.Volume(c.t.Context(), name, false)
+	noError(c.t, err)
+	return v
+}
+
+// A medium's segments are on its class, follow a change of it, and stay there through a restart. Its clone inherits it.
+func TestClassOfAMedium(t *testing.T) {
+	c := newClassCluster(t, 3, 4)
+	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast"}, 6)
+	c.await("v", 18, -1)
+	c.set(&atollv1.SetRedundancyRequest{Name: "v", DiskClass: proto.String("slow")})
+	c.await("v", -1, 18)
+	if v := c.info("v"); v.DiskClass != "slow" || v.MisplacedBytes == nil || v.GetMisplacedBytes() != 0 {
+		t.Errorf("after the change: %v", v)
+	}
+	c.set(&atollv1.SetRedundancyRequest{Name: "v", Redundancy: "replicas=3"})
+	mustStop(t, c.Server)
+	c.Server = start(t, c.cfg, Options{})
+	c.check("v", 6, 1)
+	_, err := c.control.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "v", Name: "clone"})
+	noError(t, err)
+	c.write("clone", 2, 2)
+	c.await("clone", -1, 6)
+	status, err := c.control.Status(t.Context())
+	noError(t, err)
+	if l := status.Classes; len(l) != 2 || l[0].Name != "fast" || l[0].NodesUp != 3 || l[1].NodesTotal != 4 || l[1].RawTotalBytes != 4*256<<20 || l[1].UsableFreeBytes <= l[0].UsableFreeBytes {
+		t.Errorf("classes in the status: %v", l)
+	}
+}
+
+// Data goes to the cold class at its age and no sooner, also while the medium is closed. The map stays.
+func TestColdClassByAge(t *testing.T) {
+	c := newClassCluster(t, 3, 3, "--repair-after", "1h")
+	c.fill(&atollv1.CreateVolumeRequest{Name: "young", DiskClass: "fast", ColdClass: "slow", ColdAfter: durationpb.New(time.Hour)}, 6)
+	c.fill(&atollv1.CreateVolumeRequest{Name: "old", DiskClass: "fast", ColdClass: "slow", ColdAfter: durationpb.New(time.Second)}, 6)
+	c.close("young")
+	c.close("old")
+	c.await("old", 0, 18)
+	eventually(t, "the figures are recorded", func() bool {
+		v := c.info("old")
+		return !v.Open && v.GetColdBytes() >= 6<<20 && v.GetMisplacedBytes() == 0
+	})
+	recode(t, c.Server, "young")
+	c.await("young", 18, -1)
+	c.check("old", 6, 1)
+
+	c.inject("kill", 4, 5) // Each cold replica is enough to read all.
+	c.close("old")
+	dev := open(t, c.Server, "old")
+	same(t, dev, 6, 1)
+	export.Release(dev)
+	c.inject("revive", 4, 5)
+
+	c.set(&atollv1.SetRedundancyRequest{Name: "old", ColdClass: proto.String("none")})
+	c.await("old", 18, -1)
+	c.check("old", 6, 1)
+}
+
+// Shards go to the cold class, and the map of a volume can be read without it. While that class is
+// missing, sealed data keeps its replicas.
+func TestColdClassWithErasureCoding(t *testing.T) {
+	c := newClassCluster(t, 3, 4, "--repair-after", "1h")
+	c.fill(&atollv1.CreateVolumeRequest{Name: "v", Redundancy: "ec=2+2"}, 8)
+	recode(t, c.Server, "v")
+	recode(t, c.Server, "v")
+	c.set(&atollv1.SetRedundancyRequest{Name: "v", DiskClass: proto.String("fast"), ColdClass: proto.String("slow")})
+	c.await("v", 0, 16)
+	c.check("v", 8, 1)
+
+	c.close("v")
+	c.inject("kill", 4, 5, 6, 7)
+	c.awaitProblem("class-missing", true)
+	c.write("v", 8, 2) // The writes need the map.
+	recode(t, c.Server, "v")
+	c.await("v", 24, -1)
+	c.inject("revive", 4, 5, 6, 7)
+	c.awaitProblem("class-missing", false)
+	eventually(t, "encoded again", func() bool {
+		recode(t, c.Server, "v")
+		return c.info("v").GetColdBytes() >= 8<<20 && c.info("v").GetMisplacedBytes() == 0
+	})
+	c.check("v", 8, 2)
+}
+
+// Repair stays in the class while it can, then keeps the redundancy in another, and returns.
+func TestRepairByClass(t *testing.T) {
+	c := newClassCluster(t, 4, 3)
+	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast"}, 4)
+	c.close("v")
+	c.inject("kill", 1)
+	c.await("v", 12, -1)
+
+	c.inject("kill", 2)
+	c.awaitProblem("class-missing", true)
+	c.fill(&atollv1.CreateVolumeRequest{Name: "plain"}, 1)
+	c.await("v", 8, 4)
+	c.awaitProblem("class-misplaced", true)
+	_, err := c.control.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "v", Name: "late"})
+	noError(t, err)
+	c.write("late", 4, 2)
+	c.await("late", 8, 4)
+	c.close("v")
+	c.close("late")
+
+	dir := c.dir + "/new"
+	noError(t, os.MkdirAll(dir, 0o700))
+	n, err := c.control.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: dir, DiskClass: "fast"})
+	if err != nil || n.DiskClass != "fast" {
+		t.Fatalf("add a disk: %v, %v", n, err)
+	}
+	c.await("v", 12, -1)
+	c.await("late", 12, -1)
+	c.awaitProblem("class-missing", false)
+	c.awaitProblem("class-misplaced", false)
+	c.check("v", 4, 1)
+	c.check("late", 4, 2)
+}
+
+// The data of a closed medium leaves nodes that get another class, even all of them.
+func TestRelabelledNodes(t *testing.T) {
+	c := newClassCluster(t, 3, 3)
+	c.fill(&atollv1.CreateVolumeRequest{Name: "f", DiskClass: "fast"}, 4)
+	c.fill(&atollv1.CreateVolumeRequest{Name: "s", DiskClass: "slow"}, 4)
+	c.close("f")
+	c.close("s")
+	for _, swaps := range [][]int{{1}, {2, 3}} {
+		for _, id := range swaps {
+			c.label(id, "slow")
+			c.label(id+3, "fast")
+		}
+		c.await("f", 12, -1)
+		c.await("s", -1, 12)
+	}
+	c.check("f", 4, 1)
+	c.check("s", 4, 1)
+}
+
+// A full class refuses its own media by name, and no others. A cold class takes data early instead.
+func TestFullClass(t *testing.T) {
+	c := newClassCluster(t, 3, 9, "--disk-limit", "64M")
+	c.fill(&atollv1.CreateVolumeRequest{Name: "tiered", DiskClass: "fast", ColdClass: "slow", ColdAfter: durationpb.New(time.Hour)}, 80)
+	c.check("tiered", 80, 1)
+	_, err := c.control.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "tiered", Now: true})
+	noError(t, err)
+
+	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast", Cache: "writethrough"}, 0)
+	dev := open(t, c.Server, "v")
+	defer export.Release(dev)
+	written := 0
+	for ; err == nil && written < 80; written++ {
+		b := host.Alloc(1 << 20)
+		piece(b.Bytes(), written, 1)
+		err = dev.Write(t.Context(), b, b.Bytes(), int64(written)<<20, false)
+		b.Release()
+	}
+	if !errors.Is(err, atoll.ErrNoSpace) || !strings.Contains(err.Error(), "disk class fast is full") {
+		t.Fatalf("after %d MiB: %v", written, err)
+	}
+	c.awaitProblem("class-full", true)
+	if byClass, fewest := c.stored("v"); byClass["slow"] != 0 || fewest != 3 {
+		t.Errorf("the full medium has %v, at least %d times", byClass, fewest)
+	}
+	c.fill(&atollv1.CreateVolumeRequest{Name: "other", DiskClass: "slow"}, 2)
+	c.set(&atollv1.SetRedundancyRequest{Name: "v", DiskClass: proto.String("slow")})
+	put(t, dev, 100<<20, 1<<20, 7)
+	same(t, dev, written-1, 1)
+}
+
+func TestClassRefusals(t *testing.T) {
+	c := newClassCluster(t, 2, 3)
+	hour := durationpb.New(time.Hour)
+	for say, r := range map[string]*atollv1.CreateVolumeRequest{
+		"no active node has the class tape":        {DiskClass: "tape"},
+		"needs 3 nodes of class fast, which has 2": {DiskClass: "fast"},
+		"needs 4 nodes of class slow, which has 3": {DiskClass: "fast", ColdClass: "slow", Redundancy: "ec=3+1"},
+		"lower-case":          {DiskClass: "a/b"},
+		"needs a cold class":  {DiskClass: "slow", ColdAfter: hour},
+		"want different":      {DiskClass: "slow", ColdClass: "slow"},
+		"at least 2 replicas": {ColdClass: "slow", Replicas: 1},
+		"want 0 or more":      {ColdClass: "slow", ColdAfter: durationpb.New(-1)},
+	} {
+		r.Name, r.SizeBytes = "v", 1<<20
+		if _, err := c.control.CreateVolume(t.Context(), r); !errors.Is(err, atoll.ErrInvalid) || !strings.Contains(err.Error(), say) {
+			t.Errorf("want %q: %v", say, err)
+		}
+	}
+	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "slow"}, 0)
+	_, err := c.control.SetRedundancy(t.Context(), &atollv1.SetRedundancyRequest{Name: "v", Redundancy: "replicas=4"})
+	if !errors.Is(err, atoll.ErrInvalid) || c.info("v").Replicas != 3 {
+		t.Errorf("more replicas than the class has nodes: %v", err)
+	}
+}
+
+// Until an upgrade is finalized, nothing about classes is stored that an older server would lose.
+func TestClassesNeedTheFormatLevel(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	old := start(t, testConfig(t, testDir(t)), Options{level: catalog.LevelClasses - 1})
+	create(t, old, "v", "")
+	mustStop(t, old)
+	s, ctx, ssd := start(t, old.cfg, Options{}), t.Context(), proto.String("ssd")
+	label := func() error {
+		_, err := s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, DiskClass: ssd})
+		return err
+	}
+	for i, err := range []error{
+		label(),
+		errorOf(s.control.AddDisk(ctx, &atollv1.AddDiskRequest{Path: testDir(t), DiskClass: "ssd"})),
+		errorOf(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "w", SizeBytes: 1 << 20, DiskClass: "ssd"})),
+		errorOf(s.control.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "v", ColdClass: ssd})),
+	} {
+		if !errors.Is(err, atoll.ErrUnsupported) || !strings.Contains(err.Error()+api.Hint(err), "atoll cluster finalize") {
+			t.Errorf("call %d: %v", i, err)
+		}
+	}
+	if st := s.cat.State(); len(st.Nodes) != 3 || len(st.Classes) != 0 || st.Nodes[1].Label != "" {
+		t.Errorf("the refused calls left %v and %v", st.Nodes, st.Classes)
+	}
+	detected := s.cat.State().Nodes[1].Detected
+	noError(t, s.cat.SetNodeDetected(ctx, 1, "dropped"))
+	eventually(t, "the detected class is recorded again", func() bool { return s.cat.State().Nodes[1].Detected == detected })
+	eventually(t, "finalized", func() bool { return errorOf(s.control.FinalizeUpgrade(ctx, &atollv1.FinalizeUpgradeRequest{})) == nil })
+	noError(t, label())
+}
