@@ -30,6 +30,7 @@ type cluster struct {
 	host     *namespace // nil: loopback
 	port     int
 	args     []string
+	demo     bool // The server is a demo, which can delay its disks.
 	cmd      *exec.Cmd
 	client   *api.Client
 }
@@ -84,6 +85,9 @@ func freePorts() (int, error) {
 func (c *cluster) start(ctx context.Context) error {
 	args := append([]string{"server", "--data", c.dir, "--nbd", "none", "--log-level", "error",
 		"--listen", c.address()}, c.args...)
+	if c.demo {
+		args = append([]string{"demo", "--dir", c.dir, "--nbd", "none", "--listen", c.address()}, c.args...)
+	}
 	cmd := exec.Command(c.bin, args...)
 	cmd.Stderr = os.Stderr
 	cmd.Env = append(os.Environ(), "ATOLL_FOLLOW_AFTER=0") // A gateway stays one. Older binaries would refuse the flag.

@@ -50,13 +50,19 @@ func named(class *string) string {
 }
 
 // spaceOf returns the capacity that a claim's data ends up on: that of its cold class, its class or the cluster.
+// usable is at the default number of replicas.
 func (p classParameters) spaceOf(cluster *atollv1.GetStatusResponse) (usable int64, nodes int32) {
 	class := cmp.Or(named(p.coldClass), named(p.class))
 	if class == "" || len(cluster.Classes) == 0 { // A cluster whose nodes are all alike lists no class.
 		return cluster.UsableFreeBytes, cluster.NodesTotal
 	}
 	if i := slices.IndexFunc(cluster.Classes, func(c *atollv1.ClassSpace) bool { return c.Name == class }); i >= 0 {
-		return cluster.Classes[i].UsableFreeBytes, cluster.Classes[i].NodesTotal
+		c := cluster.Classes[i]
+		if c.NodesTotal < cluster.DefaultReplicas && c.NodesTotal > 0 { // The class serves only media with fewer replicas.
+			reserved := atoll.ReservesFor(c.RawTotalBytes/int64(c.NodesTotal)).Users * int64(c.NodesTotal)
+			return max(c.RawFreeBytes-reserved, 0) / int64(cluster.DefaultReplicas), c.NodesTotal
+		}
+		return c.UsableFreeBytes, c.NodesTotal
 	}
 	return 0, 0
 }

@@ -392,3 +392,31 @@ func TestClassesNeedTheFormatLevel(t *testing.T) {
 	eventually(t, "finalized", func() bool { return errorOf(s.control.FinalizeUpgrade(ctx, &atollv1.FinalizeUpgradeRequest{})) == nil })
 	noError(t, label())
 }
+
+// A restore keeps the classes of its copy where the cluster has them, and otherwise says that it does not.
+func TestRestoreWithClasses(t *testing.T) {
+	c := newClassCluster(t, 3, 3)
+	b, ctx, must := c.control, t.Context(), succeeds(t)
+	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast", ColdClass: "slow", ColdAfter: durationpb.New(time.Hour)}, 2)
+	must(b.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
+	must(b.CopyToRemote(ctx, &atollv1.CopyToRemoteRequest{Remote: "vault", Media: []string{"v"}}))
+	eventually(t, "copied", func() bool {
+		list, _ := b.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
+		return len(list.GetCopies()) == 1
+	})
+	restore := func(as string) string {
+		r, err := b.RestoreFromRemote(ctx, &atollv1.RestoreFromRemoteRequest{Remote: "vault", Copies: []string{"v"}, NewName: as})
+		noError(t, err)
+		eventually(t, "restored", func() bool { return !c.info(as).Incomplete })
+		c.check(as, 2, 1)
+		return strings.Join(r.Notes, "; ")
+	}
+	if notes := restore("same"); notes != "" || c.record("same").Policy.Classes != c.record("v").Policy.Classes {
+		t.Errorf("with the classes: %q, %+v", notes, c.record("same").Policy)
+	}
+	c.await("same", 6, -1)
+	c.label(6, "tape")
+	if notes := restore("plain"); !strings.Contains(notes, "plain gets no disk classes: the redundancy needs 3 nodes of class slow") || c.record("plain").Policy.HasClasses() {
+		t.Errorf("without them: %q, %+v", notes, c.record("plain").Policy)
+	}
+}

@@ -89,7 +89,8 @@ sidecars:
   resources:
     requests: {cpu: 10m, memory: 32Mi}
 
-# By name; null removes one. docs/reference/csi.md lists the parameters.
+# By name; null removes one. docs/reference/csi.md lists the parameters, such as
+# class: ssd for a disk class.
 storageClasses:
   atoll:
     default: false
