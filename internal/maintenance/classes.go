@@ -77,32 +77,43 @@ func (c *classMover) pass(ctx context.Context) error {
 	return nil
 }
 
-// needsVisit reports whether a medium is closed, and may have data that belongs on another class by now.
+// needsVisit reports whether a medium is closed, may have data that belongs on another class by now, and has
+// classes that can take it.
 func needsVisit(st *catalog.State, layout uint32, p catalog.Policy, h catalog.Head, now time.Time) bool {
-	if _, open := st.Processes[h.Process]; open || h.Epoch == 0 {
+	_, open := st.Processes[h.Process]
+	_, inDoubt := st.Defects[catalog.DefectKey{Medium: h.Medium, Code: catalog.DefectInDoubt}]
+	if open || inDoubt || h.Epoch == 0 {
 		return false
 	}
-	if h.Summary == nil { // Its primary has crashed.
-		return true
-	}
-	s := h.Summary.Classes
-	return s.Layout != layout || s.Misplaced > 0 || !s.Due.IsZero() && (!now.Before(s.Due) || crowdedClass(st, p.Class))
-}
-
-// crowdedClass reports whether a node of a class is so full that data may go to a cold class early.
-func crowdedClass(st *catalog.State, class string) bool {
-	for id, n := range st.Nodes {
-		full := float64(n.Report.Total-n.Report.Free) > medium.CoolEarly*float64(n.Report.Total)
-		if full && n.State == catalog.NodeActive && st.CountInClass([]atoll.NodeID{id}, class) > 0 {
-			return true
+	if h.Summary != nil { // A primary that crashes leaves none.
+		s := h.Summary.Classes
+		due := !s.Due.IsZero() && (!now.Before(s.Due) || coolsEarly(st, p))
+		if s.Layout == layout && s.Misplaced == 0 && !due {
+			return false
 		}
 	}
-	return false
+	return !slices.ContainsFunc(p.ClassNeeds(), func(n catalog.ClassNeed) bool { return writableNodes(st, n.Class, 1) < n.Nodes })
+}
+
+// coolsEarly reports whether a medium's class is so full that its data goes to the cold class before its age.
+func coolsEarly(st *catalog.State, p catalog.Policy) bool {
+	return writableNodes(st, p.Class, medium.CoolEarly) < p.Replicas
+}
+
+// writableNodes counts the nodes of a class ("" for all) that take writes and of which at most a part is in use.
+func writableNodes(st *catalog.State, class string, part float64) (count int) {
+	for _, n := range st.Nodes {
+		r := n.Report
+		if (class == "" || n.Class() == class) && n.State == catalog.NodeActive && n.Up && !r.Full && !r.ReadOnly && float64(r.Total-r.Free) <= part*float64(r.Total) {
+			count++
+		}
+	}
+	return count
 }
 
 // visit keeps a medium open while its data moves, unless another server wants it.
 func (c *classMover) visit(ctx context.Context, rec catalog.Medium) error {
-	if p, err := c.w.volumes.PrimaryOf(ctx, rec.ID); err != nil || p != nil || c.w.volumes.Has(rec.ID) {
+	if p, err := c.w.volumes.PrimaryOf(ctx, rec.ID); err != nil || p != nil || c.w.volumes.Has(rec.ID) || c.w.volumes.IsForced(rec.ID) {
 		return err
 	}
 	onTrack := false
@@ -118,7 +129,7 @@ func (c *classMover) visit(ctx context.Context, rec catalog.Medium) error {
 		o.Volume().Reclaim()
 		err := mediaset.Poll(ctx, o, func() bool { return !o.Recoding() })
 		s := o.Medium().ClassSummary()
-		onTrack = o.Medium().Stats().Moved > 0 || s.Misplaced == 0 && s.Due.After(time.Now()) && !crowdedClass(c.w.cat.State(), rec.Policy.Class)
+		onTrack = o.Medium().Stats().Moved > 0 || s.Misplaced == 0 && s.Due.After(time.Now()) && !coolsEarly(c.w.cat.State(), rec.Policy)
 		return err
 	})
 }

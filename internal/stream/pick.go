@@ -57,6 +57,9 @@ func (n *Nodes) pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID
 		return catalog.Copyset{}, fmt.Errorf("place %d replicas: %d healthy nodes, at least %d needed, down or suspected: %v: %w",
 			want, len(h.good), least, h.down, atoll.ErrUnavailable)
 	}
+	if p.Class != "" {
+		return n.catalog.EnsureCopyset(ctx, n.spreadInClass(nodes, want, p.Class))
+	}
 	return n.catalog.EnsureCopyset(ctx, n.spread(nodes, want))
 }
 
