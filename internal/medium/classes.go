@@ -140,7 +140,8 @@ func (m *Medium) Encodes(o atoll.Ordinal) bool {
 	return s != nil && r.encodes(o, s)
 }
 
-// OffClassAfterMark reports whether segments could move to their class after SealOpen and a checkpoint.
+// OffClassAfterMark reports whether segments could move to their class, or be dropped from another, after
+// SealOpen and a checkpoint.
 func (m *Medium) OffClassAfterMark() (some bool) {
 	if m.Info().Policy.Class == "" {
 		return false
@@ -151,7 +152,8 @@ func (m *Medium) OffClassAfterMark() (some bool) {
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		st, lane, _ := s.get()
 		recent := st == stateOpen && lane != catalog.Shards || st == stateLive && !m.before(&m.mu.man.Mark, lane, o)
-		some = some || recent && r.takesReplicas && r.mustMove(o, s)
+		dead := st == stateLive && s.live.Load() == 0 && s.own == 0 && s.hold.Load() == 0 && len(m.table.moved[o]) == 0
+		some = some || (recent || dead) && r.takesReplicas && r.mustMove(o, s)
 	})
 	return some
 }

@@ -12,13 +12,14 @@ func (v *Volume) prepareClasses(ctx context.Context) error {
 	if !ok || !m.Info().Policy.HasClasses() {
 		return nil
 	}
-	if err := m.LearnAges(ctx); err != nil || !m.OffClassAfterMark() {
-		return err
+	err := m.LearnAges(ctx)
+	// The second checkpoint drops the segments that only the manifest before the first kept.
+	for i := 0; i < 2 && err == nil && m.OffClassAfterMark(); i++ {
+		if err = m.SealOpen(ctx); err == nil {
+			err = v.checkpoint(ctx)
+		}
 	}
-	if err := m.SealOpen(ctx); err != nil {
-		return err
-	}
-	return v.checkpoint(ctx)
+	return err
 }
 
 // encodes reports whether a segment is compacted into a coded one.
