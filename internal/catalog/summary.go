@@ -1,6 +1,10 @@
 package catalog
 
-import "github.com/atollstore/atoll/internal/atoll"
+import (
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
 
 // Summary is what a listing shows of a medium. A closed medium's head keeps it, so that
 // a listing opens nothing.
@@ -11,6 +15,8 @@ type Summary struct {
 	Release  uint64 `json:"release,omitempty"`  // Release is the number of NAME@release, or 0.
 	// Copysets hold the medium's own data. The list is nil if they are not known, and empty if it has none.
 	Copysets []CopysetUse `json:"copysets,omitzero"`
+
+	Classes ClassSummary `json:"classes,omitzero"` // Classes is zero for a medium that asks for no disk class.
 }
 
 // MaxSummaryCopysets bounds Summary.Copysets. A medium on more copysets leaves them unknown.
@@ -20,4 +26,12 @@ const MaxSummaryCopysets = 32
 type CopysetUse struct {
 	ID   atoll.CopysetID `json:"id"`
 	Data int             `json:"data,omitempty"` // Data is the number of data shards, or 0 for replicas.
+}
+
+// ClassSummary says how far a medium's segments are on their disk classes.
+type ClassSummary struct {
+	Cold      int64     `json:"cold,omitempty"`      // Cold counts the bytes on the cold class.
+	Misplaced int64     `json:"misplaced,omitempty"` // Misplaced counts the bytes that have yet to move to their class.
+	Due       time.Time `json:"due,omitzero"`        // No more data reaches its age before Due, which is zero if none is waiting.
+	Layout    uint32    `json:"layout"`              // The figures were counted at this State.ClassLayout.
 }

@@ -44,6 +44,7 @@ func Health(st *catalog.State, own ...catalog.Problem) Summary {
 	h.moves()
 	h.stalls()
 	h.domains()
+	h.classes()
 	h.slow()
 	h.defects()
 	h.mirrors()
