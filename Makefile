@@ -8,7 +8,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 PREFIX  ?= /usr/local
 export CGO_ENABLED ?= 0
 
-.PHONY: build clients demo test test-short test-extended test-long compile compile-race race fuzz docs chaos chaos-devices chaos-mirror suites suites-redis suites-k8s lint bench bench-files generate packages man clean
+.PHONY: build clients demo test test-short test-extended test-long compile compile-race race fuzz docs chaos chaos-devices chaos-mirror suites suites-redis suites-s3 suites-k8s lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
@@ -99,6 +99,9 @@ suites: build     ## pjdfstest, xfstests, LTP, PostgreSQL and a build by Go on a
 
 suites-redis:     ## Redis's own tests (Debian's source package or the folder ATOLL_REDIS_SOURCE), and real job queues
 	@GO=$(GO) bash scripts/suites-redis.sh
+
+suites-s3: build  ## ceph/s3-tests, from the folder ATOLL_SUITES
+	@bash scripts/suites-s3.sh
 
 suites-k8s:       ## the chart, the image and the CSI driver in a real Kubernetes of one node (needs root and micromamba)
 	@GO=$(GO) bash scripts/suites-k8s.sh

@@ -42,6 +42,9 @@ var scenarios = []scenario{
 	{"mimei", (*versionsBench).mimei},
 	{"keys", (*versionsBench).keys},
 	{"tree", (*versionsBench).tree},
+	{"s3 peers", (*versionsBench).s3Peers},
+	{"s3 listing", (*versionsBench).s3Listing},
+	{"s3 uploads", (*versionsBench).s3Uploads},
 	{"memory usual", (*versionsBench).memoryUsual},
 	{"memory tenfold", (*versionsBench).memoryTenfold},
 }

@@ -44,7 +44,7 @@ func TestDemoTour(t *testing.T) {
 func newDemo(t *testing.T, flags ...string) *server {
 	t.Helper()
 	s := newServer(t)
-	s.args = append([]string{"demo", "--dir", s.data, "--listen", s.api(), "--nbd", s.nbd, "--verbose"}, flags...)
+	s.args = append([]string{"demo", "--dir", s.data, "--listen", s.api(), "--nbd", s.nbd, "--s3", "127.0.0.1:0", "--verbose"}, flags...)
 	return s
 }
 

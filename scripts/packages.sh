@@ -7,7 +7,7 @@ want=(iproute2 nftables nbdkit libnbd-bin python3-libnbd nbd-client fio qemu-uti
   qemu-system-x86 busybox-static linux-image-cloud-amd64 gcc libc6-dev curl xz-utils zstd bzip2
   git rsync sqlite3 postgresql chromium-headless-shell ceph-mon ceph-osd ceph-common redis-server redis-tools
   python3-redis nodejs node-redis litmus cadaver)
-[ -z "${ATOLL_LONG:-}" ] || want+=(radosgw restic ceph-mds ceph-fuse)
+[ -z "${ATOLL_LONG:-}" ] || want+=(radosgw ceph-mds ceph-fuse)
 
 # from_conda installs a version of a program that Debian lacks, into the user's cache.
 # A third argument names its package, if that has another name.
@@ -24,7 +24,7 @@ from_conda() {
 # Garage has neither versioning nor Object Lock.
 [ $# -gt 0 ] || command -v minio >/dev/null || from_conda minio 2025 minio-server || want+=(radosgw)
 if [ -n "${ATOLL_LONG:-}" ] || [ "${ATOLL_TIER:-}" = extended ]; then
-  want+=(rclone haproxy)
+  want+=(rclone restic haproxy)
   from_conda redis-server 7.4 || echo "cannot install Redis 7.4; the tests of field expiry will say so" >&2
 fi
 [ $# -eq 0 ] || want=("$@")

@@ -54,6 +54,7 @@ From another terminal, inject and clear node failures with the commands below.`,
 	f.StringVar(&o.Script, "script", "", `"tour" runs the guided tour and exits`)
 	f.StringVar(&o.Listen, "listen", "127.0.0.1:7400", "address of the control API")
 	f.StringVar(&o.NBD, "nbd", "127.0.0.1:10809", "TCP address for NBD, or none")
+	f.StringVar(&o.S3, "s3", "", "TCP address for S3, or none (default: "+demo.DefaultS3+", or else a free port)")
 	f.BoolVar(&verbose, "verbose", false, "show the server's log")
 	for _, v := range []struct{ verb, short string }{
 		{"kill", "Stop a node as if its process had crashed"},

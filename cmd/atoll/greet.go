@@ -41,6 +41,7 @@ func greet(ctx context.Context, w io.Writer, srv *server.Server) {
 	line("api", srv.APIAddr())
 	line("nbd", srv.NBDAddr())
 	line("redis", srv.RedisAddr())
+	line("s3", srv.S3Addr())
 	fmt.Fprintf(w, "  Ready after %.1f s. Next, in another terminal:\n", srv.Took().All.Seconds())
 	if !hasDefaultSocket(ctx) {
 		fmt.Fprintf(w, "    export ATOLL_SERVER=%q\n", "unix:"+srv.Socket())

@@ -36,7 +36,7 @@ catalog (etcd), three storage nodes under the data directory, and the gateways.
 
 On loopback, NBD and Redis need no login by default, so every local user has
 full access to volumes and databases. Pass "none" to close either port. The two
-ports after --listen carry traffic between servers.
+ports after --listen carry traffic between servers. S3 is served only with --s3.
 
 Every flag is also an environment variable (--disk-limit is ATOLL_DISK_LIMIT)
 and a key in the TOML file. "atoll server --show-config" prints the settings

@@ -27,7 +27,7 @@ func checkMachine(cfg *server.Config) error {
 			return err
 		}
 	}
-	for _, gateway := range [][2]string{{"nbd", cfg.NBD}, {"redis", cfg.Redis}} {
+	for _, gateway := range [][2]string{{"nbd", cfg.NBD}, {"redis", cfg.Redis}, {"s3", cfg.S3}} {
 		if _, _, err := net.SplitHostPort(gateway[1]); err != nil || strings.HasPrefix(gateway[1], "unix:") || !slices.Contains(cfg.Roles, "gateway") {
 			continue
 		}

@@ -39,6 +39,7 @@ const (
 type user struct {
 	name, password string
 	certificates   []tls.Certificate
+	accessKey      *atollv1.CreateAccessKeyResponse
 }
 
 // cluster is a storage server and three gateway servers.
@@ -55,6 +56,7 @@ type cluster struct {
 type server struct {
 	name            string
 	api, nbd, redis string      // These are TCP addresses.
+	s3              string      // s3 is empty if another program takes part, which may lack it.
 	token           string      // token is root's token.
 	root            *api.Client // root connects through the server's Unix socket.
 	cmd             *exec.Cmd
@@ -82,6 +84,9 @@ func startCluster(t *testing.T) *cluster {
 	}
 	c.entry, c.a, c.b = join("entry", entryProgram), join("a", primaryProgram), join("b", primaryProgram, limit...)
 	c.owner, c.other = c.addUser(t, "anna"), c.addUser(t, "bert")
+	for _, u := range []*user{&c.owner, &c.other} {
+		u.accessKey = must(t, c.store.root.S3.CreateAccessKey, &atollv1.CreateAccessKeyRequest{User: u.name})
+	}
 	return c
 }
 
@@ -104,7 +109,7 @@ func build(t *testing.T, dir string) string {
 
 // start runs a server on which every gateway asks for credentials, and waits until it is ready.
 func (c *cluster) start(t *testing.T, program, name string, flags ...string) *server {
-	port, err := hosttest.Ports(5)
+	port, err := hosttest.Ports(6)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,6 +134,10 @@ func (c *cluster) start(t *testing.T, program, name string, flags ...string) *se
 	}, flags...)...)
 	s.cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "ATOLL_CONFIG=/dev/null", "ATOLL_RUNTIME_DIR=" + home + ".run", "NOTIFY_SOCKET=" + home + ".notify"}
 	s.cmd.Env = append(s.cmd.Env, "ATOLL_FOLLOW_AFTER=0") // Remote media stay remote.
+	if os.Getenv(entryProgram)+os.Getenv(primaryProgram) == "" {
+		s.s3 = addr(5)
+		s.cmd.Args = append(s.cmd.Args, "--s3", s.s3)
+	}
 	s.cmd.Dir, s.cmd.Stdout, s.cmd.Stderr = c.dir, log, log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.cmd.Start(); err != nil {

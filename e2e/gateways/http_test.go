@@ -40,6 +40,10 @@ func (at target) request(ctx context.Context, method, path, body string, header 
 	if err != nil {
 		return response{}, err
 	}
+	return send(r)
+}
+
+func send(r *http.Request) (response, error) {
 	reply, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return response{}, err
@@ -71,7 +75,12 @@ func (at target) hold(ctx context.Context, status int, path string, header ...st
 	if err != nil {
 		return nil, err
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", at.api)
+	return at.holdAfter(r, status)
+}
+
+// holdAfter is hold for any request.
+func (at target) holdAfter(r *http.Request, status int) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(r.Context(), "tcp", r.URL.Host)
 	if err != nil {
 		return nil, err
 	}

@@ -26,6 +26,7 @@ func drivers() map[string]driver {
 		"mimei-db": mimeiDriver{"db"},
 		"mimei-fs": mimeiDriver{"fs"},
 		"files":    filesDriver{},
+		"s3":       s3Driver{},
 		"mount":    mountDriver{},
 		"curve":    curveDriver{},
 		"api":      apiDriver{},
@@ -49,6 +50,8 @@ type driver interface {
 
 type traits struct {
 	kind string // kind is the kind of media served: volume, fs or db.
+	// bucket says that the medium must be a bucket, whose name has no directory.
+	bucket bool
 	// follows says that a client sees no error when the primary moves.
 	follows bool
 	// address returns where the gateway listens.
@@ -109,6 +112,13 @@ func TestConformance(t *testing.T) {
 	all := map[string]*gateway{}
 	for name, d := range drivers() {
 		all[name] = &gateway{driver: d, c: c, medium: c.owner.name + "/hidden-" + name, own: c.other.name + "/" + name}
+		if d.traits().bucket {
+			all[name].medium, all[name].own = "hidden-"+name, "own-"+name
+			if c.a.s3 == "" {
+				delete(all, name)
+				continue
+			}
+		}
 		t.Cleanup(all[name].disconnect)
 	}
 	// step runs fn for all gateways concurrently. Each step builds on the one before.
@@ -233,6 +243,9 @@ func (g *gateway) remoteMedium(t *testing.T) {
 	c := g.c
 	c.create(t, c.owner, g.traits().kind, g.medium)
 	c.create(t, c.other, g.traits().kind, g.own)
+	if g.traits().bucket {
+		c.enableS3(t, g.medium, g.own)
+	}
 	c.move(t, g.medium, c.a)
 	if g.traits().skip == "" {
 		g.works(t)

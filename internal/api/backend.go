@@ -75,6 +75,9 @@ type Trash = atollv1connect.TrashServiceHandler
 // Users are those who own things.
 type Users = atollv1connect.UserServiceHandler
 
+// S3 manages the access keys of S3 clients.
+type S3 = atollv1connect.S3ServiceHandler
+
 // Tasks is long work in the background.
 type Tasks = atollv1connect.TaskServiceHandler
 

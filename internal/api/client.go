@@ -39,6 +39,7 @@ type Client struct {
 	Mounts   atollv1connect.MountServiceClient
 	Insight  atollv1connect.InsightServiceClient
 	Keys     atollv1connect.EncryptionServiceClient
+	S3       atollv1connect.S3ServiceClient
 	Demo     atollv1connect.DemoServiceClient
 	http     *http.Client
 	base     string
@@ -121,6 +122,7 @@ func newClient(tr http.RoundTripper, servers []failover.Address, cred Credential
 		Mounts:   atollv1connect.NewMountServiceClient(hc, base, opts...),
 		Keys:     atollv1connect.NewEncryptionServiceClient(hc, base, opts...),
 		Insight:  atollv1connect.NewInsightServiceClient(hc, base, opts...),
+		S3:       atollv1connect.NewS3ServiceClient(hc, base, opts...),
 		Demo:     atollv1connect.NewDemoServiceClient(hc, base, opts...),
 		http:     hc, base: base, cred: cred, servers: servers, tls: tlsConf, opts: opts, invoked: new(sync.Map),
 		fencing: new(atomic.Bool),

@@ -64,6 +64,7 @@ type Backend interface {
 	FileMounts
 	Insight
 	Encryption
+	S3
 	Rights
 
 	// Healthy returns nil when the server can serve.
@@ -210,6 +211,7 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	mux.Handle(atollv1connect.NewMountServiceHandler(mountService{b}, opts...))
 	mux.Handle(atollv1connect.NewInsightServiceHandler(b, opts...))
 	mux.Handle(atollv1connect.NewEncryptionServiceHandler(b, opts...))
+	mux.Handle(atollv1connect.NewS3ServiceHandler(b, opts...))
 	if o.Demo != nil {
 		mux.Handle(atollv1connect.NewDemoServiceHandler(demoService{o.Demo}, opts...))
 	}

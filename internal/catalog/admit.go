@@ -83,6 +83,9 @@ func (c *Catalog) OwnersAbove(ctx context.Context, share int64) ([]string, error
 	return slices.Sorted(maps.Keys(bytes)), nil
 }
 
+// Admit is admit for a caller that lets a user add to a property of the servers, which UpdateMedium does not count.
+func (c *Catalog) Admit(owner string) error { return c.admit(owner) }
+
 // admit returns ErrNoSpace when owner may add nothing to the catalog.
 func (c *Catalog) admit(owner string) error {
 	switch st := c.State(); {

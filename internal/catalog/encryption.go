@@ -232,6 +232,9 @@ func (c *Catalog) FinishRotation(ctx context.Context, ring *crypt.Keyring) (chan
 		}
 		return nil
 	})
+	if err == nil {
+		err = c.WrapAccessKeys(ctx, ring)
+	}
 	if err = cmp.Or(err, stuck); err == nil && len(e.Former) > 0 {
 		err = c.putEncryption(ctx, Encryption{Key: e.Key, Rev: e.Rev})
 	}

@@ -59,6 +59,7 @@ import (
 //	/atoll/1/media/port/<8>             RedisPort: the database name that a TCP port serves
 //	/atoll/1/last/entry                 the last number reserved for media and directories
 //	/atoll/1/user/<name>                User
+//	/atoll/1/s3key/<id>                 AccessKey of an S3 client
 //	/atoll/1/token/<id>                 a join token that was not used yet
 //	/atoll/1/event/<16><16>             Event: its time, and digits drawn for it
 //	/atoll/1/secret/<name>              a key that the servers share, 32 bytes in base64

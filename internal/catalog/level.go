@@ -20,7 +20,7 @@ import (
 //	3  hash fields that expire: databases of format 5
 //	4  packed hashes and sets: databases of format 6
 //	5  encrypted media; mirrors; users that are limited to a directory
-//	6  rules for copies to remotes
+//	6  rules for copies to remotes; buckets, which are file systems of format 3, and access keys
 const Level = 6
 
 // LevelFieldExpiry is the level from which hash fields can expire.
@@ -44,7 +44,10 @@ const LevelUserDirectory = 5
 // older leader would not follow.
 const LevelRules = 6
 
-// LevelPages is the newest level that has changed what the pages of a medium can hold. Copies and
+// LevelS3 is the level from which a cluster can have buckets and access keys.
+const LevelS3 = 6
+
+// LevelPages is the newest level that has changed what the pages of a medium other than a bucket can hold. Copies and
 // mirrors ask no more of the cluster that receives them.
 const LevelPages = 5
 

@@ -60,6 +60,7 @@ both server and client. Start with "atoll demo", or run "atoll server" and then
 	root.AddCommand(app.encryptionCommand())
 	root.AddCommand(app.mirrorCommand())
 	root.AddCommand(app.remoteCommand())
+	root.AddCommand(app.s3Command())
 	root.AddCommand(app.treeCommands()...)
 	root.AddCommand(app.mediaCommands()...)
 	root.AddCommand(app.mountCommands()...)

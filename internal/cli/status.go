@@ -97,6 +97,9 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 		if p.Redis != "" {
 			fmt.Fprintf(a.Out, "           redis %s\n", p.Redis)
 		}
+		if p.S3 != "" {
+			fmt.Fprintf(a.Out, "           s3 %s\n", p.S3)
+		}
 		if p.Media > 0 {
 			fmt.Fprintf(a.Out, "           primary of %s, about %s/s\n", plural(int(p.Media), "open medium", "open media"), count(int(p.Work), "request"))
 		}

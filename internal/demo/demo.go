@@ -29,6 +29,7 @@ type Options struct {
 	Source  string // directory of which the tour makes its image; empty = Go's sources, or this program
 	Listen  string
 	NBD     string
+	S3      string // empty = a port of loopback, DefaultS3 if it is free
 	Version string
 	Out     io.Writer
 	Err     io.Writer
@@ -51,7 +52,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	if o.Remove {
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	}
-	cfg, err := server.DemoConfig(dir, o.Nodes, o.Listen, o.NBD, o.Limit)
+	cfg, err := server.DemoConfig(dir, o.Nodes, o.Listen, o.NBD, s3Address(o.S3), o.Limit)
 	if err != nil {
 		return err
 	}
@@ -83,7 +84,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	}
 	banner(&o, dir, srv, console, took)
 	if o.Script == "tour" {
-		return tour(ctx, &o, dir, client)
+		return tour(ctx, &o, dir, client, srv.S3Addr())
 	}
 	select {
 	case <-ctx.Done():
@@ -142,6 +143,9 @@ func banner(o *Options, dir string, srv *server.Server, console string, took tim
 	}
 	fmt.Fprintf(o.Out, "  console  ready          %s\n", console)
 	fmt.Fprintf(o.Out, "  nbd      ready          %s\n", socket)
+	if srv.S3Addr() != "" {
+		fmt.Fprintf(o.Out, "  s3       ready          http://%s; for a key: atoll s3 key create\n", srv.S3Addr())
+	}
 	fmt.Fprintf(o.Out, "  api      ready          http://%s and %s\n", srv.APIAddr(), srv.Socket())
 	fmt.Fprintf(o.Out, "  All ready %.1f s after the start; all listen on this machine only.\n", took.Seconds())
 	if o.Script == "" {

@@ -28,7 +28,7 @@ func options(t *testing.T, out io.Writer) Options {
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	t.Setenv("ATOLL_RUNTIME_DIR", filepath.Join(dir, "run"))
 	return Options{
-		Dir: filepath.Join(dir, "demo"), Nodes: 4, Limit: "2G", Listen: "127.0.0.1:0", NBD: "127.0.0.1:0", Version: "test",
+		Dir: filepath.Join(dir, "demo"), Nodes: 4, Limit: "2G", Listen: "127.0.0.1:0", NBD: "127.0.0.1:0", S3: "127.0.0.1:0", Version: "test",
 		Out: out, Err: io.Discard, Log: slog.New(slog.DiscardHandler),
 	}
 }
@@ -53,7 +53,7 @@ func TestTour(t *testing.T) {
 	text := out.String()
 	for _, want := range []string{
 		"catalog  ready", "Kill node ", "; the longest stall was", "blocks read back as last written",
-		"every segment has three", "the same, byte for byte", "What happened", "4 nodes in one process",
+		"every segment has three", "the same, byte for byte", "by S3 and by path", "What happened", "4 nodes in one process",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)

@@ -37,7 +37,7 @@ type tourist struct {
 
 // tour does the main job on real data: image, import, use over NBD, kill a node
 // under load, bring it back, export, compare.
-func tour(ctx context.Context, o *Options, dir string, c *api.Client) error {
+func tour(ctx context.Context, o *Options, dir string, c *api.Client, s3Addr string) error {
 	t := &tourist{o: o, dir: dir, api: c, app: &client.App{Out: o.Out, Err: o.Err}}
 	start := time.Now()
 	image, sum, err := t.makeImage(ctx)
@@ -55,6 +55,9 @@ func tour(ctx context.Context, o *Options, dir string, c *api.Client) error {
 		return err
 	}
 	if err := t.exportImage(ctx, sum); err != nil {
+		return err
+	}
+	if err := t.useS3(ctx, s3Addr); err != nil {
 		return err
 	}
 	t.note("whole tour", fmt.Sprintf("%.0f s", time.Since(start).Seconds()))

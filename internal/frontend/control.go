@@ -131,6 +131,11 @@ func (c *Control) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	return checked(ctx, c, r, c.b.CreateVolume)
 }
 
+// DeleteVolume is the RPC of that name.
+func (c *Control) DeleteVolume(ctx context.Context, r *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error) {
+	return checked(ctx, c, r, c.b.DeleteVolume)
+}
+
 // CreateVersion is the RPC of that name.
 func (c *Control) CreateVersion(ctx context.Context, r *atollv1.CreateVersionRequest) (*atollv1.CreateVersionResponse, error) {
 	return checked(ctx, c, r, c.b.CreateVersion)

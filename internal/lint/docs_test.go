@@ -47,6 +47,8 @@ var formats = []struct{ title, file string }{
 	{"NBD: settling another gateway", "internal/frontend/nbd/settle.go"},
 	{"Files: copies between primaries", "internal/gateway/http/treestream.go"},
 	{"Files: moves between primaries", "internal/gateway/http/moveacross.go"},
+	{"S3: labels of objects, rules of buckets", "internal/gateway/s3/label.go"},
+	{"S3: access keys", "internal/catalog/accesskeys.go"},
 	{"Servers: the history of load and capacity", "internal/history/format.go"},
 	{"Remotes: copies in an object store", "internal/remote/format.go"},
 	{"Remotes: the description of a copy", "internal/offsite/metadata.go"},

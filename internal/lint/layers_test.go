@@ -76,6 +76,7 @@ var layers = map[string]int{
 	"internal/gateway/fuse":  9,
 	"internal/gateway/resp":  9,
 	"internal/gateway/http":  9,
+	"internal/gateway/s3":    9,
 	"internal/gateway/mimei": 14,
 	"mimei":                  9, // its client for Go
 
@@ -111,6 +112,7 @@ var layers = map[string]int{
 	"internal/frontend/mimei": 17,
 	"internal/frontend/files": 17,
 	"internal/frontend/curve": 17,
+	"internal/frontend/s3":    17,
 
 	"internal/server": 18,
 
@@ -151,7 +153,7 @@ var foreign = map[string][]string{
 	"github.com/hanwen/go-fuse":     {"internal/gateway/blockdev", "internal/gateway/fuse", "bench/files"},
 	"golang.org/x/net/webdav":       {"internal/gateway/http"},
 	"github.com/lima-vm":            {"internal/diskimage"},
-	"github.com/minio":              {"internal/remote/objstore"},
+	"github.com/minio":              {"internal/remote/objstore", "bench"},
 	"filippo.io/age":                {"internal/remote"},
 	"github.com/spf13/cobra":        {"internal/cli", "internal/cli/client", "internal/cli/rbd", "internal/cli/curve", "cmd/atoll"},
 }

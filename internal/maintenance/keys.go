@@ -17,6 +17,10 @@ func (w *Worker) stepEncryption(ctx context.Context) error {
 		return err
 	case st.Encryption.Key == "" && st.Cluster.Level >= catalog.LevelEncryption:
 		_, _ = w.cat.EnableEncryption(ctx, ring.IDs()[0]) // The status reports what encryption is waiting for.
+	case st.Encryption.Key != "" && !w.wrappedAccessKeys: // Those that were made before encryption began are plaintext.
+		err := w.cat.WrapAccessKeys(ctx, ring)
+		w.wrappedAccessKeys = err == nil
+		return err
 	}
 	return nil
 }

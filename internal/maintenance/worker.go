@@ -59,6 +59,8 @@ type Options struct {
 
 // Worker does the cluster's periodic work while its server leads.
 type Worker struct {
+	wrappedAccessKeys bool // Only stepEncryption uses this field.
+
 	opts     Options
 	cat      *catalog.Catalog
 	nodes    *stream.Nodes

@@ -71,6 +71,9 @@ type Config struct {
 	RedisAdvertise string               // RedisAdvertise is the host that Sentinel clients are told, if it is not the default.
 	RedisPorts     redisfront.PortRange // RedisPorts are given to the databases that Sentinel clients ask for.
 
+	S3        string   // S3 is the address for S3 clients, or none.
+	S3Domains []string // S3Domains are the names below which a host name is that of a bucket.
+
 	// SharedNames are the host names and addresses of a load balancer in front of the servers.
 	SharedNames []string
 
@@ -217,8 +220,12 @@ func settings() []setting {
 	add("redis-advertise", "", "host name or address at which Sentinel clients reach this server (default: that of --redis, or else --advertise)", s, g)
 	add("redis-ports", "21000-21999", "TCP ports for the databases that Sentinel clients ask for, one for each name, or none",
 		func(c *Config, v string) error { return c.RedisPorts.Set(v) }, func(c *Config) string { return c.RedisPorts.String() })
+	s, g = str(func(c *Config) *string { return &c.S3 })
+	add("s3", "none", "TCP address for S3 clients, such as 127.0.0.1:9000, or none; beyond loopback, clients must use TLS", s, g)
+	s, g = strs(func(c *Config) *[]string { return &c.S3Domains })
+	add("s3-domain", "", "domain under which S3 clients may address a bucket as BUCKET.DOMAIN; repeatable", s, g).list = true
 	s, g = num(func(c *Config) *int { return &c.MaxConnections }, 16, 1<<20)
-	add("max-connections", "10000", "maximum concurrent connections on each of the API, Redis and NBD ports (NBD: at most 1024)", s, g)
+	add("max-connections", "10000", "maximum concurrent connections on each of the API, Redis, S3 and NBD ports (NBD: at most 1024)", s, g)
 	s, g = boolean(func(c *Config) *bool { return &c.PrivateMetrics })
 	add("private-metrics", "false", "show the metrics that name media only to administrators who log in", s, g).boolean = true
 	s, g = str(func(c *Config) *string { return &c.Join })
@@ -393,6 +400,7 @@ func (c *Config) completeAddresses() {
 	complete(&c.Join, apiPort)
 	complete(&c.NBD, "10809")
 	complete(&c.Redis, "6380")
+	complete(&c.S3, "9000")
 	for i := range c.Peers {
 		complete(&c.Peers[i], apiPort)
 	}
@@ -425,7 +433,7 @@ func (c *Config) check() error {
 	if len(c.Roles) == 0 {
 		return fmt.Errorf("no role: want at least one of controller, node, gateway: %w", atoll.ErrInvalid)
 	}
-	for name, addr := range map[string]string{"listen": c.Listen, "nbd": c.NBD, "redis": c.Redis} {
+	for name, addr := range map[string]string{"listen": c.Listen, "nbd": c.NBD, "redis": c.Redis, "s3": c.S3} {
 		if addr == "" || addr == "none" {
 			continue
 		}
@@ -440,6 +448,9 @@ func (c *Config) check() error {
 	}
 	if strings.ContainsAny(c.RedisAdvertise, ":/[], ") && net.ParseIP(c.RedisAdvertise) == nil {
 		return c.refuse("redis-advertise", "want a host name or address, without a port")
+	}
+	if slices.ContainsFunc(c.S3Domains, func(d string) bool { return strings.ContainsAny(d, ":/*[] ") || strings.HasPrefix(d, ".") }) {
+		return c.refuse("s3-domain", "want a host name such as s3.example.com, without a port")
 	}
 	if c.RedisAuth != "" && c.RedisAuth != "users" {
 		return c.refuse("redis-auth", "want users, or nothing")
@@ -515,9 +526,9 @@ func Procs() int { return max(4, 2*runtime.NumCPU()) }
 
 // DemoConfig is the configuration of "atoll demo": nodes directories under dir,
 // each with its limit.
-func DemoConfig(dir string, nodes int, listen, nbdAddr, limit string) (*Config, error) {
+func DemoConfig(dir string, nodes int, listen, nbdAddr, s3Addr, limit string) (*Config, error) {
 	c := &Config{origins: map[string]string{}, nodes: nodes}
-	set := map[string]string{"data": dir, "listen": listen, "nbd": nbdAddr, "disk-limit": limit, "spare": "1", "memory": "512M"}
+	set := map[string]string{"data": dir, "listen": listen, "nbd": nbdAddr, "s3": s3Addr, "disk-limit": limit, "spare": "1", "memory": "512M"}
 	for _, s := range settings() {
 		value, origin := s.def, "default"
 		if v, ok := set[s.key]; ok {

@@ -70,6 +70,9 @@ func (c *Config) checkAddresses() error {
 	if err == nil && c.has("gateway") && c.Redis != "" && c.Redis != "none" && c.origins["redis"] != "default" {
 		err = claim("redis", c.Redis, 1)
 	}
+	if err == nil && c.has("gateway") && c.S3 != "" && c.S3 != "none" {
+		err = claim("s3", c.S3, 1)
+	}
 	return err
 }
 

@@ -11,6 +11,7 @@ import (
 	mimeifront "github.com/atollstore/atoll/internal/frontend/mimei"
 	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
 	redisfront "github.com/atollstore/atoll/internal/frontend/redis"
+	s3front "github.com/atollstore/atoll/internal/frontend/s3"
 	"github.com/atollstore/atoll/internal/health"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/pki"
@@ -28,10 +29,12 @@ func (s *Server) newFrontends() []frontend.Frontend {
 		Addr: c.Redis, Optional: c.origins["redis"] == "default", Login: c.RedisAuth == "users", Host: c.redisHost(), Ports: c.RedisPorts,
 	})
 	s.files = filesfront.New(filesfront.Config{Dir: s.home.Path(), Demo: s.opts.Demo, Origins: c.WebDAVOrigins, Keys: s.keys, Holder: s.opts.MountHolder})
+	s.s3 = s3front.New(s3front.Config{Addr: c.S3, Domains: c.S3Domains, Keys: s.keys})
 	return []frontend.Frontend{
 		s.nbd,
 		s.redis,
 		s.files,
+		s.s3,
 		mimeifront.New(mimeifront.Config{Origins: c.Origins}),
 		curvefront.New(curvefront.Config{
 			Trust: c.curveTrusts(), RootPassword: c.CurveRoot, AnySizes: c.CurveSizes == "any", PreciseOpen: c.CurveOpen, DefaultLimits: c.CurveLimit,

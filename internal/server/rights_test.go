@@ -23,6 +23,10 @@ func TestRights(t *testing.T) {
 	defer mustStop(t, s)
 	id := people(t, s)
 	b, yes, text := s.control, true, "x"
+	key, err := b.CreateAccessKey(t.Context(), &atollv1.CreateAccessKeyRequest{User: "alice"})
+	if err != nil {
+		t.Fatal(err)
+	}
 	cases := []struct {
 		owner, other bool
 		request      proto.Message
@@ -36,6 +40,11 @@ func TestRights(t *testing.T) {
 		{true, true, &atollv1.ListTrashRequest{}},
 		{true, true, &atollv1.ListUsersRequest{}},
 		{true, true, &atollv1.ListTasksRequest{}},
+		{true, true, &atollv1.ListAccessKeysRequest{}},
+		{true, true, &atollv1.CreateAccessKeyRequest{}},
+		{true, false, &atollv1.CreateAccessKeyRequest{User: "alice"}},
+		{false, false, &atollv1.CreateAccessKeyRequest{User: "root"}},
+		{true, false, &atollv1.RevokeAccessKeyRequest{Id: key.Key.Id}},
 		{false, false, &atollv1.GetConfigRequest{}},
 		{false, false, &atollv1.CreateTokenRequest{}},
 		{false, false, &atollv1.SetNodeRequest{Id: 1, State: "draining"}},

@@ -30,6 +30,7 @@ import (
 	filesfront "github.com/atollstore/atoll/internal/frontend/files"
 	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
 	redisfront "github.com/atollstore/atoll/internal/frontend/redis"
+	s3front "github.com/atollstore/atoll/internal/frontend/s3"
 	"github.com/atollstore/atoll/internal/heal"
 	"github.com/atollstore/atoll/internal/health"
 	"github.com/atollstore/atoll/internal/host"
@@ -119,6 +120,7 @@ type Server struct {
 	routes    []api.Mount // of the frontends
 	nbd       *nbdfront.Frontend
 	redis     *redisfront.Frontend
+	s3        *s3front.Frontend
 	files     *filesfront.Mounts
 
 	apiAddr string
@@ -203,7 +205,7 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 	}
 	s.ready.Store(true)
 	s.took.All = time.Since(s.started)
-	s.log.Info("server ready", "took", s.took.All, "cluster", s.cluster.ID, "api", s.apiAddr, "nbd", s.NBDAddr(), "redis", s.RedisAddr())
+	s.log.Info("server ready", "took", s.took.All, "cluster", s.cluster.ID, "api", s.apiAddr, "nbd", s.NBDAddr(), "redis", s.RedisAddr(), "s3", s.S3Addr())
 	return s, nil
 }
 
@@ -534,3 +536,6 @@ func (s *Server) leads() bool {
 
 // RedisAddr returns the TCP address for clients of Redis, empty for none.
 func (s *Server) RedisAddr() string { return s.redis.Addr() }
+
+// S3Addr returns the TCP address for clients of S3, empty for none.
+func (s *Server) S3Addr() string { return s.s3.Addr() }

@@ -70,6 +70,9 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 		if q.Cancel {
 			c.What = "undrain host"
 		}
+	case *atollv1.CreateAccessKeyRequest:
+		key := response[atollv1.CreateAccessKeyResponse](c).GetKey()
+		c.What, c.Object = "create access key of user "+key.GetUser(), key.GetId()
 	case *atollv1.SetNodeRequest:
 		return []catalog.Event{{Kind: "call", Text: "set node to " + q.State, Object: fmt.Sprintf("node %d", q.Id)}}
 	}

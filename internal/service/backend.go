@@ -56,6 +56,8 @@ type Options struct {
 	// Redis and Mounts are the gateways that are asked for their clients.
 	Redis  RedisGateway
 	Mounts ClientLister
+	// S3Addr returns the address for S3 clients, or "".
+	S3Addr func() string
 	// Settings lists the server's settings.
 	Settings func() []*atollv1.Setting
 	// Voters lists the servers whose etcd members vote.

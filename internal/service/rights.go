@@ -35,6 +35,9 @@ func (b *Backend) Authorize(ctx context.Context, who api.Caller, request any) er
 	if err := b.checkRow(ctx, who, request); err != nil {
 		return err
 	}
+	if err := b.checkBucketLevel(request); err != nil {
+		return err
+	}
 	return b.checkNewName(ctx, who, request)
 }
 
@@ -380,6 +383,8 @@ func (b *Backend) Conceal(ctx context.Context, who api.Caller, response any) err
 		r.Entries = slices.DeleteFunc(r.Entries, func(e *atollv1.TrashEntry) bool { return other(e.Owner) })
 	case *atollv1.ListUsersResponse:
 		r.Users = slices.DeleteFunc(r.Users, func(u *atollv1.User) bool { return other(u.Name) })
+	case *atollv1.ListAccessKeysResponse:
+		r.Keys = slices.DeleteFunc(r.Keys, func(k *atollv1.AccessKey) bool { return other(k.User) })
 	case *atollv1.ListVersionsResponse:
 		return (rights{b, who.Name, who.Dir}).filterClones(ctx, r.Versions)
 	case *atollv1.ListChildrenResponse:

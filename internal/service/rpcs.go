@@ -184,6 +184,10 @@ func allRPCs() []rpc {
 		{procedure: rpcs.EncryptionServiceReloadKeysProcedure, who: admins},
 		{procedure: rpcs.EncryptionServiceEncryptVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findMedium},
 
+		{procedure: rpcs.S3ServiceCreateAccessKeyProcedure, who: users, rule: rule(rights.createAccessKey)},
+		{procedure: rpcs.S3ServiceListAccessKeysProcedure, who: users},
+		{procedure: rpcs.S3ServiceRevokeAccessKeyProcedure, who: users, rule: rule(rights.revokeAccessKey)},
+
 		{procedure: rpcs.DemoServiceInjectProcedure, who: admins},
 		{procedure: rpcs.DemoServiceAddNodeProcedure, who: admins},
 	}

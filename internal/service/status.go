@@ -106,7 +106,7 @@ func (b *Backend) describeCluster(out *atollv1.GetStatusResponse) {
 			Media: int32(p.Duty.Media), Work: p.Duty.Work,
 		})
 		if last := out.Processes[len(out.Processes)-1]; last.Answering {
-			last.Redis = b.opts.Redis.Addr()
+			last.Redis, last.S3 = b.opts.Redis.Addr(), b.opts.S3Addr()
 		}
 	}
 	sort.Slice(out.Processes, func(i, j int) bool {

@@ -139,7 +139,7 @@ func (b *Backend) UpdateUser(ctx context.Context, r *atollv1.UpdateUserRequest) 
 	return nil, fmt.Errorf("change user %q: %w", r.Name, atoll.ErrConflict)
 }
 
-// DeleteUser implements api.Users. The user's certificates are revoked, so that they are not valid for
+// DeleteUser implements api.Users. The user's certificates and access keys are revoked, so that they are not valid for
 // a later user of that name.
 func (b *Backend) DeleteUser(ctx context.Context, r *atollv1.DeleteUserRequest) (*atollv1.DeleteUserResponse, error) {
 	c := catalog.Certificate{User: r.Name}
@@ -147,6 +147,9 @@ func (b *Backend) DeleteUser(ctx context.Context, r *atollv1.DeleteUserRequest) 
 		if _, err := b.cat.RevokeCertificate(ctx, c, have.Expires); err != nil {
 			return nil, err
 		}
+	}
+	if err := b.revokeAccessKeysOf(ctx, r.Name); err != nil {
+		return nil, err
 	}
 	return &atollv1.DeleteUserResponse{}, b.cat.RemoveUser(ctx, r.Name)
 }

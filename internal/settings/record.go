@@ -177,10 +177,11 @@ const (
 	Attachments State = reserved + "attachments"  // Attachments lists the block devices that may write to a volume.
 	Incomplete  State = reserved + "incomplete"   // A new medium is being restored; the text says from where.
 	Mirror      State = reserved + "mirror"       // The medium is read-only, as a member of the mirror of this name.
+	BucketRules State = reserved + "bucket.rules" // BucketRules has a bucket's policy, tags, and rules for CORS and expiry.
 )
 
 func states() []State {
-	return []State{Staging, ImportLock, Kept, AdminLimits, Attachments, Incomplete, Mirror}
+	return []State{Staging, ImportLock, Kept, AdminLimits, Attachments, Incomplete, Mirror, BucketRules}
 }
 
 // Of returns the state's text in a record, empty if there is none.

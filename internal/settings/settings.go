@@ -22,6 +22,8 @@ type Settings struct {
 	Limits      qos.Limits
 	Quota       int64  // Quota is in bytes, and 0 means no quota.
 	Schedule    string // Schedule has the syntax of ParseSchedule.
+
+	Bucket string // Bucket is api.BucketOn for a file system that is served over S3.
 }
 
 // CacheMode says when a write to a block volume is acknowledged.
@@ -74,6 +76,9 @@ func declarations() []declaration {
 		declare(rules{key: reserved + "schedule", mutable: anytime}, value[string]{
 			field: func(s *Settings) *string { return &s.Schedule }, codec: text[string](),
 			check: func(s string) error { _, err := ParseSchedule(s); return err },
+		}),
+		declare(rules{key: reserved + "bucket", only: catalog.KindFS, mutable: anytime, inherited: true, access: asProperty}, value[string]{
+			field: func(s *Settings) *string { return &s.Bucket }, codec: text[string](), check: checkBucket,
 		}),
 	}
 }

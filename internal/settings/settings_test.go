@@ -35,6 +35,8 @@ func samples() map[string]sample {
 			bad: Settings{Limits: qos.Limits{qos.IOPSTotal: {Rate: -1}}}, stored: `{"iops_total":{"rate":100,"burst":200,"length":3}}`, mutable: anytime},
 		"atoll.quota":    {good: Settings{Quota: 1 << 20}, bad: Settings{Quota: -1}, stored: "1048576", mutable: anytime},
 		"atoll.schedule": {good: Settings{Schedule: "daily=7"}, bad: Settings{Schedule: "dayly=7"}, stored: "daily=7", mutable: anytime},
+		"atoll.bucket": {good: Settings{Bucket: "true"}, bad: Settings{Bucket: "yes"},
+			stored: "true", only: catalog.KindFS, inherited: true, mutable: anytime},
 	}
 }
 
@@ -92,8 +94,12 @@ func TestEverySettingOfEveryKind(t *testing.T) {
 					x.checkChange(t, kind)
 					return
 				}
-				m := created(t, kind, Settings{}, map[string]string{key: "a user's own"})
-				if x.of(Of(m)) != x.of(Settings{}) || Properties(m)[key] != "a user's own" {
+				own := map[string]string{key: "a user's own"}
+				if strings.HasPrefix(key, reserved) {
+					own = nil
+				}
+				m := created(t, kind, Settings{}, own)
+				if x.of(Of(m)) != x.of(Settings{}) || Properties(m)[key] != own[key] {
 					t.Errorf("a property of its name: %+v, %v", Of(m), m.Props)
 				}
 				if a, b := Create(&m, x.good, nil), Change(&m, x.to(x.good)); !errors.Is(a, atoll.ErrInvalid) || !errors.Is(b, atoll.ErrInvalid) {

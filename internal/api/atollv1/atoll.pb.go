@@ -17568,6 +17568,350 @@ func (x *AddNodeResponse) GetPath() string {
 	return ""
 }
 
+type AccessKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	User          string                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	ReadOnly      bool                   `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	Bucket        string                 `protobuf:"bytes,4,opt,name=bucket,proto3" json:"bucket,omitempty"` // empty: all of the user's buckets
+	Prefix        string                 `protobuf:"bytes,5,opt,name=prefix,proto3" json:"prefix,omitempty"` // of the keys of objects in that bucket
+	Created       *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=created,proto3" json:"created,omitempty"`
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expires,proto3" json:"expires,omitempty"` // absent: never
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessKey) Reset() {
+	*x = AccessKey{}
+	mi := &file_atoll_proto_msgTypes[266]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessKey) ProtoMessage() {}
+
+func (x *AccessKey) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[266]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
+func (*AccessKey) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{266}
+}
+
+func (x *AccessKey) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *AccessKey) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *AccessKey) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *AccessKey) GetBucket() string {
+	if x != nil {
+		return x.Bucket
+	}
+	return ""
+}
+
+func (x *AccessKey) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *AccessKey) GetCreated() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Created
+	}
+	return nil
+}
+
+func (x *AccessKey) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+type CreateAccessKeyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"` // empty = the caller; another only for administrators
+	ReadOnly      bool                   `protobuf:"varint,2,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	Bucket        string                 `protobuf:"bytes,3,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Prefix        string                 `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"` // needs a bucket
+	Life          *durationpb.Duration   `protobuf:"bytes,5,opt,name=life,proto3" json:"life,omitempty"`     // absent: it never expires
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateAccessKeyRequest) Reset() {
+	*x = CreateAccessKeyRequest{}
+	mi := &file_atoll_proto_msgTypes[267]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateAccessKeyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateAccessKeyRequest) ProtoMessage() {}
+
+func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[267]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateAccessKeyRequest.ProtoReflect.Descriptor instead.
+func (*CreateAccessKeyRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{267}
+}
+
+func (x *CreateAccessKeyRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *CreateAccessKeyRequest) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *CreateAccessKeyRequest) GetBucket() string {
+	if x != nil {
+		return x.Bucket
+	}
+	return ""
+}
+
+func (x *CreateAccessKeyRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *CreateAccessKeyRequest) GetLife() *durationpb.Duration {
+	if x != nil {
+		return x.Life
+	}
+	return nil
+}
+
+type CreateAccessKeyResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           *AccessKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Secret        string                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateAccessKeyResponse) Reset() {
+	*x = CreateAccessKeyResponse{}
+	mi := &file_atoll_proto_msgTypes[268]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateAccessKeyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateAccessKeyResponse) ProtoMessage() {}
+
+func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[268]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateAccessKeyResponse.ProtoReflect.Descriptor instead.
+func (*CreateAccessKeyResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{268}
+}
+
+func (x *CreateAccessKeyResponse) GetKey() *AccessKey {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *CreateAccessKeyResponse) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+type ListAccessKeysRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAccessKeysRequest) Reset() {
+	*x = ListAccessKeysRequest{}
+	mi := &file_atoll_proto_msgTypes[269]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAccessKeysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAccessKeysRequest) ProtoMessage() {}
+
+func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[269]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAccessKeysRequest.ProtoReflect.Descriptor instead.
+func (*ListAccessKeysRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{269}
+}
+
+type ListAccessKeysResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keys          []*AccessKey           `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAccessKeysResponse) Reset() {
+	*x = ListAccessKeysResponse{}
+	mi := &file_atoll_proto_msgTypes[270]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAccessKeysResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAccessKeysResponse) ProtoMessage() {}
+
+func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[270]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAccessKeysResponse.ProtoReflect.Descriptor instead.
+func (*ListAccessKeysResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{270}
+}
+
+func (x *ListAccessKeysResponse) GetKeys() []*AccessKey {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+type RevokeAccessKeyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeAccessKeyRequest) Reset() {
+	*x = RevokeAccessKeyRequest{}
+	mi := &file_atoll_proto_msgTypes[271]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeAccessKeyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeAccessKeyRequest) ProtoMessage() {}
+
+func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[271]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeAccessKeyRequest.ProtoReflect.Descriptor instead.
+func (*RevokeAccessKeyRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{271}
+}
+
+func (x *RevokeAccessKeyRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 var File_atoll_proto protoreflect.FileDescriptor
 
 const file_atoll_proto_rawDesc = "" +
@@ -19045,7 +19389,29 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eAddNodeRequest\"9\n" +
 	"\x0fAddNodeResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\tR\x04path2\x82\x06\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\"\xe8\x01\n" +
+	"\tAccessKey\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12\x1b\n" +
+	"\tread_only\x18\x03 \x01(\bR\breadOnly\x12\x16\n" +
+	"\x06bucket\x18\x04 \x01(\tR\x06bucket\x12\x16\n" +
+	"\x06prefix\x18\x05 \x01(\tR\x06prefix\x124\n" +
+	"\acreated\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x124\n" +
+	"\aexpires\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\"\xa8\x01\n" +
+	"\x16CreateAccessKeyRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1b\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\x12\x16\n" +
+	"\x06bucket\x18\x03 \x01(\tR\x06bucket\x12\x16\n" +
+	"\x06prefix\x18\x04 \x01(\tR\x06prefix\x12-\n" +
+	"\x04life\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04life\"X\n" +
+	"\x17CreateAccessKeyResponse\x12%\n" +
+	"\x03key\x18\x01 \x01(\v2\x13.atoll.v1.AccessKeyR\x03key\x12\x16\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\"\x17\n" +
+	"\x15ListAccessKeysRequest\"A\n" +
+	"\x16ListAccessKeysResponse\x12'\n" +
+	"\x04keys\x18\x01 \x03(\v2\x13.atoll.v1.AccessKeyR\x04keys\"(\n" +
+	"\x16RevokeAccessKeyRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id2\x82\x06\n" +
 	"\x0eClusterService\x12D\n" +
 	"\tGetStatus\x12\x1a.atoll.v1.GetStatusRequest\x1a\x1b.atoll.v1.GetStatusResponse\x12D\n" +
 	"\tListNodes\x12\x1a.atoll.v1.ListNodesRequest\x1a\x1b.atoll.v1.ListNodesResponse\x123\n" +
@@ -19207,7 +19573,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\rEncryptVolume\x12\x1e.atoll.v1.EncryptVolumeRequest\x1a\x0e.atoll.v1.Task2\x8a\x01\n" +
 	"\vDemoService\x12;\n" +
 	"\x06Inject\x12\x17.atoll.v1.InjectRequest\x1a\x18.atoll.v1.InjectResponse\x12>\n" +
-	"\aAddNode\x12\x18.atoll.v1.AddNodeRequest\x1a\x19.atoll.v1.AddNodeResponseB:Z8github.com/atollstore/atoll/internal/api/atollv1;atollv1b\x06proto3"
+	"\aAddNode\x12\x18.atoll.v1.AddNodeRequest\x1a\x19.atoll.v1.AddNodeResponse2\x82\x02\n" +
+	"\tS3Service\x12V\n" +
+	"\x0fCreateAccessKey\x12 .atoll.v1.CreateAccessKeyRequest\x1a!.atoll.v1.CreateAccessKeyResponse\x12S\n" +
+	"\x0eListAccessKeys\x12\x1f.atoll.v1.ListAccessKeysRequest\x1a .atoll.v1.ListAccessKeysResponse\x12H\n" +
+	"\x0fRevokeAccessKey\x12 .atoll.v1.RevokeAccessKeyRequest\x1a\x13.atoll.v1.AccessKeyB:Z8github.com/atollstore/atoll/internal/api/atollv1;atollv1b\x06proto3"
 
 var (
 	file_atoll_proto_rawDescOnce sync.Once
@@ -19221,7 +19591,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 275)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 281)
 var file_atoll_proto_goTypes = []any{
 	(*DrainHostRequest)(nil),          // 0: atoll.v1.DrainHostRequest
 	(*DrainHostResponse)(nil),         // 1: atoll.v1.DrainHostResponse
@@ -19489,25 +19859,31 @@ var file_atoll_proto_goTypes = []any{
 	(*InjectResponse)(nil),            // 263: atoll.v1.InjectResponse
 	(*AddNodeRequest)(nil),            // 264: atoll.v1.AddNodeRequest
 	(*AddNodeResponse)(nil),           // 265: atoll.v1.AddNodeResponse
-	nil,                               // 266: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 267: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 268: atoll.v1.Version.PropertiesEntry
-	nil,                               // 269: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 270: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 271: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 272: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 273: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 274: atoll.v1.MirrorMedium.PropertiesEntry
-	(*durationpb.Duration)(nil),       // 275: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),     // 276: google.protobuf.Timestamp
+	(*AccessKey)(nil),                 // 266: atoll.v1.AccessKey
+	(*CreateAccessKeyRequest)(nil),    // 267: atoll.v1.CreateAccessKeyRequest
+	(*CreateAccessKeyResponse)(nil),   // 268: atoll.v1.CreateAccessKeyResponse
+	(*ListAccessKeysRequest)(nil),     // 269: atoll.v1.ListAccessKeysRequest
+	(*ListAccessKeysResponse)(nil),    // 270: atoll.v1.ListAccessKeysResponse
+	(*RevokeAccessKeyRequest)(nil),    // 271: atoll.v1.RevokeAccessKeyRequest
+	nil,                               // 272: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 273: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 274: atoll.v1.Version.PropertiesEntry
+	nil,                               // 275: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 276: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 277: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 278: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 279: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 280: atoll.v1.MirrorMedium.PropertiesEntry
+	(*durationpb.Duration)(nil),       // 281: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),     // 282: google.protobuf.Timestamp
 }
 var file_atoll_proto_depIdxs = []int32{
-	275, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
-	276, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
+	281, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
+	282, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
 	8,   // 2: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	11,  // 3: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	27,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	276, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	282, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	23,  // 6: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	24,  // 7: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	25,  // 8: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
@@ -19518,72 +19894,72 @@ var file_atoll_proto_depIdxs = []int32{
 	22,  // 13: atoll.v1.GetStatusResponse.causes:type_name -> atoll.v1.Problem
 	26,  // 14: atoll.v1.GetStatusResponse.classes:type_name -> atoll.v1.ClassSpace
 	22,  // 15: atoll.v1.Problem.consequences:type_name -> atoll.v1.Problem
-	275, // 16: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	276, // 17: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	276, // 18: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	281, // 16: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	282, // 17: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	282, // 18: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	30,  // 19: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	275, // 20: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	276, // 21: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	281, // 20: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	282, // 21: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	31,  // 22: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	36,  // 23: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	275, // 24: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	281, // 24: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	43,  // 25: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	275, // 26: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	276, // 27: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	281, // 26: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	282, // 27: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	50,  // 28: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	65,  // 29: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	61,  // 30: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	276, // 31: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	276, // 32: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	275, // 33: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	276, // 34: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	276, // 35: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	282, // 31: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	282, // 32: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	281, // 33: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	282, // 34: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	282, // 35: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	69,  // 36: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	276, // 37: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	276, // 38: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	276, // 39: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	276, // 40: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	276, // 41: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	282, // 37: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	282, // 38: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	282, // 39: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	282, // 40: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	282, // 41: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	78,  // 42: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	80,  // 43: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	79,  // 44: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	275, // 45: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	275, // 46: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	276, // 47: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	266, // 48: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	281, // 45: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	281, // 46: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	282, // 47: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	272, // 48: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
 	149, // 49: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	276, // 50: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	282, // 50: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	82,  // 51: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
 	177, // 52: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	275, // 53: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
-	276, // 54: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	281, // 53: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
+	282, // 54: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	82,  // 55: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	82,  // 56: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	267, // 57: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	273, // 57: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
 	149, // 58: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	275, // 59: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
-	275, // 60: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
+	281, // 59: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
+	281, // 60: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
 	81,  // 61: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	81,  // 62: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	276, // 63: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	276, // 64: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	268, // 65: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	269, // 66: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	282, // 63: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	282, // 64: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	274, // 65: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	275, // 66: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	107, // 67: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	108, // 68: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	107, // 69: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
 	107, // 70: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
 	107, // 71: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	107, // 72: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	270, // 73: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	276, // 73: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	125, // 74: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
 	129, // 75: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
 	128, // 76: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	271, // 77: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	276, // 78: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	272, // 79: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	277, // 77: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	282, // 78: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	278, // 79: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
 	139, // 80: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	273, // 81: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	279, // 81: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
 	150, // 82: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
 	150, // 83: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
 	150, // 84: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
@@ -19591,356 +19967,367 @@ var file_atoll_proto_depIdxs = []int32{
 	150, // 86: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
 	150, // 87: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
 	149, // 88: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	276, // 89: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	276, // 90: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	276, // 91: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	276, // 92: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	282, // 89: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	282, // 90: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	282, // 91: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	282, // 92: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
 	154, // 93: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	276, // 94: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	276, // 95: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	282, // 94: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	282, // 95: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
 	161, // 96: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	275, // 97: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	276, // 98: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	276, // 99: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	276, // 100: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	281, // 97: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	282, // 98: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	282, // 99: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	282, // 100: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
 	180, // 101: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
 	171, // 102: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
 	204, // 103: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	276, // 104: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	276, // 105: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	276, // 106: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	275, // 107: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	282, // 104: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	282, // 105: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	282, // 106: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	281, // 107: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
 	177, // 108: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	276, // 109: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	276, // 110: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	282, // 109: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	282, // 110: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
 	206, // 111: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
 	17,  // 112: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
 	171, // 113: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
 	182, // 114: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	276, // 115: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	282, // 115: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
 	176, // 116: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
 	176, // 117: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
 	176, // 118: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
 	178, // 119: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
 	177, // 120: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	275, // 121: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	276, // 122: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	281, // 121: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	282, // 122: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
 	193, // 123: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
 	193, // 124: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
 	194, // 125: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	179, // 126: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
 	179, // 127: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	275, // 128: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	276, // 129: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	275, // 130: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	281, // 128: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	282, // 129: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	281, // 130: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
 	207, // 131: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	276, // 132: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	275, // 133: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	282, // 132: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	281, // 133: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
 	212, // 134: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	275, // 135: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	276, // 136: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	276, // 137: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	275, // 138: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	281, // 135: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	282, // 136: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	282, // 137: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	281, // 138: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
 	219, // 139: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	276, // 140: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	282, // 140: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
 	220, // 141: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
 	220, // 142: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
 	220, // 143: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
 	220, // 144: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
 	220, // 145: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	276, // 146: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	282, // 146: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
 	26,  // 147: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
 	22,  // 148: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
 	227, // 149: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
 	230, // 150: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	276, // 151: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	275, // 152: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	276, // 153: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	282, // 151: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	281, // 152: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	282, // 153: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
 	22,  // 154: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	275, // 155: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	281, // 155: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
 	231, // 156: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	275, // 157: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	281, // 157: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
 	231, // 158: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	275, // 159: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	281, // 159: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
 	245, // 160: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
 	246, // 161: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	274, // 162: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	275, // 163: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	276, // 164: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	280, // 162: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	281, // 163: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	282, // 164: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
 	246, // 165: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
 	129, // 166: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
 	255, // 167: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	276, // 168: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	282, // 168: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
 	258, // 169: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	276, // 170: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	282, // 170: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
 	258, // 171: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
 	261, // 172: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	276, // 173: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	282, // 173: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
 	261, // 174: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	275, // 175: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	18,  // 176: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	28,  // 177: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	32,  // 178: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	33,  // 179: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	34,  // 180: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	37,  // 181: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
-	41,  // 182: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	44,  // 183: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	46,  // 184: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	39,  // 185: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	20,  // 186: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	0,   // 187: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	2,   // 188: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
-	4,   // 189: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
-	6,   // 190: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
-	48,  // 191: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	51,  // 192: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	52,  // 193: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	53,  // 194: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	55,  // 195: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	57,  // 196: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	59,  // 197: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	66,  // 198: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	62,  // 199: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	63,  // 200: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	67,  // 201: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	70,  // 202: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	72,  // 203: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	75,  // 204: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	76,  // 205: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	93,  // 206: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	97,  // 207: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	101, // 208: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	98,  // 209: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	102, // 210: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	103, // 211: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	105, // 212: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	94,  // 213: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	95,  // 214: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	96,  // 215: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	83,  // 216: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	85,  // 217: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	87,  // 218: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	89,  // 219: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	91,  // 220: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	108, // 221: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	110, // 222: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	112, // 223: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	113, // 224: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	115, // 225: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	116, // 226: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	118, // 227: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	119, // 228: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	121, // 229: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	122, // 230: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	123, // 231: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	126, // 232: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	130, // 233: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	132, // 234: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	134, // 235: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	135, // 236: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	137, // 237: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	140, // 238: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	141, // 239: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	143, // 240: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	145, // 241: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	146, // 242: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	147, // 243: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	148, // 244: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	153, // 245: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	151, // 246: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	155, // 247: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	156, // 248: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	158, // 249: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	159, // 250: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	162, // 251: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	163, // 252: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	165, // 253: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	169, // 254: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	166, // 255: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	167, // 256: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	172, // 257: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	174, // 258: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	175, // 259: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	183, // 260: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	184, // 261: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	186, // 262: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	188, // 263: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	189, // 264: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	191, // 265: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	192, // 266: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	195, // 267: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	197, // 268: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	198, // 269: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	200, // 270: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	202, // 271: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	208, // 272: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	205, // 273: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	209, // 274: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	210, // 275: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	211, // 276: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	213, // 277: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	215, // 278: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	232, // 279: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	233, // 280: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	235, // 281: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	236, // 282: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	237, // 283: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	238, // 284: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	239, // 285: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	241, // 286: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	243, // 287: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	247, // 288: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	249, // 289: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	251, // 290: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	253, // 291: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	217, // 292: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	221, // 293: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	223, // 294: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	225, // 295: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	228, // 296: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	256, // 297: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	259, // 298: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	9,   // 299: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 300: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 301: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 302: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	262, // 303: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	264, // 304: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	19,  // 305: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	29,  // 306: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	30,  // 307: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	30,  // 308: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	35,  // 309: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	38,  // 310: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
-	42,  // 311: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	45,  // 312: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	47,  // 313: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	40,  // 314: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 315: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	1,   // 316: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 317: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 318: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 319: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	49,  // 320: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	49,  // 321: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	49,  // 322: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	54,  // 323: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	56,  // 324: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	58,  // 325: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	60,  // 326: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	65,  // 327: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	60,  // 328: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	64,  // 329: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	68,  // 330: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	71,  // 331: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	73,  // 332: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	74,  // 333: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	77,  // 334: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	81,  // 335: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	100, // 336: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	81,  // 337: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	99,  // 338: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	81,  // 339: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	104, // 340: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	106, // 341: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	81,  // 342: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	81,  // 343: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	81,  // 344: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	84,  // 345: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	86,  // 346: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	88,  // 347: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	90,  // 348: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	92,  // 349: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	109, // 350: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	111, // 351: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	109, // 352: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	114, // 353: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	107, // 354: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	117, // 355: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	107, // 356: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	120, // 357: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	81,  // 358: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	171, // 359: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	124, // 360: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	127, // 361: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	131, // 362: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	133, // 363: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	107, // 364: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	136, // 365: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	138, // 366: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	139, // 367: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	142, // 368: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	144, // 369: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	139, // 370: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	139, // 371: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	139, // 372: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	139, // 373: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	149, // 374: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	152, // 375: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	154, // 376: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	157, // 377: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	139, // 378: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	160, // 379: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	161, // 380: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	164, // 381: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	161, // 382: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	170, // 383: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	161, // 384: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	168, // 385: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	173, // 386: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	171, // 387: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	171, // 388: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	176, // 389: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	185, // 390: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	187, // 391: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	176, // 392: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	190, // 393: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	181, // 394: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	177, // 395: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	196, // 396: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	193, // 397: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	199, // 398: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	201, // 399: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	203, // 400: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	181, // 401: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	204, // 402: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	181, // 403: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	181, // 404: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	212, // 405: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	214, // 406: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	216, // 407: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	231, // 408: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	234, // 409: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	231, // 410: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	231, // 411: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	231, // 412: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	231, // 413: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	240, // 414: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	242, // 415: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	244, // 416: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	248, // 417: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	250, // 418: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	252, // 419: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	254, // 420: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	218, // 421: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	222, // 422: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	224, // 423: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	226, // 424: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	229, // 425: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	257, // 426: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	260, // 427: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	10,  // 428: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 429: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 430: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	171, // 431: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	263, // 432: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	265, // 433: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	305, // [305:434] is the sub-list for method output_type
-	176, // [176:305] is the sub-list for method input_type
-	176, // [176:176] is the sub-list for extension type_name
-	176, // [176:176] is the sub-list for extension extendee
-	0,   // [0:176] is the sub-list for field type_name
+	281, // 175: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	282, // 176: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
+	282, // 177: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
+	281, // 178: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
+	266, // 179: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
+	266, // 180: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
+	18,  // 181: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	28,  // 182: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	32,  // 183: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	33,  // 184: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	34,  // 185: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	37,  // 186: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
+	41,  // 187: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	44,  // 188: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	46,  // 189: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	39,  // 190: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 191: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	0,   // 192: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 193: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 194: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 195: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	48,  // 196: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	51,  // 197: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	52,  // 198: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	53,  // 199: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	55,  // 200: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	57,  // 201: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	59,  // 202: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	66,  // 203: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	62,  // 204: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	63,  // 205: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	67,  // 206: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	70,  // 207: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	72,  // 208: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	75,  // 209: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	76,  // 210: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	93,  // 211: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	97,  // 212: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	101, // 213: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	98,  // 214: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	102, // 215: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	103, // 216: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	105, // 217: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	94,  // 218: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	95,  // 219: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	96,  // 220: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	83,  // 221: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	85,  // 222: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	87,  // 223: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	89,  // 224: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	91,  // 225: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	108, // 226: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	110, // 227: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	112, // 228: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	113, // 229: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	115, // 230: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	116, // 231: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	118, // 232: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	119, // 233: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	121, // 234: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	122, // 235: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	123, // 236: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	126, // 237: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	130, // 238: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	132, // 239: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	134, // 240: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	135, // 241: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	137, // 242: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	140, // 243: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	141, // 244: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	143, // 245: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	145, // 246: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	146, // 247: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	147, // 248: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	148, // 249: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	153, // 250: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	151, // 251: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	155, // 252: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	156, // 253: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	158, // 254: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	159, // 255: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	162, // 256: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	163, // 257: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	165, // 258: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	169, // 259: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	166, // 260: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	167, // 261: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	172, // 262: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	174, // 263: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	175, // 264: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	183, // 265: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	184, // 266: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	186, // 267: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	188, // 268: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	189, // 269: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	191, // 270: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	192, // 271: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	195, // 272: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	197, // 273: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	198, // 274: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	200, // 275: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	202, // 276: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	208, // 277: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	205, // 278: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	209, // 279: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	210, // 280: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	211, // 281: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	213, // 282: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	215, // 283: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	232, // 284: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	233, // 285: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	235, // 286: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	236, // 287: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	237, // 288: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	238, // 289: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	239, // 290: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	241, // 291: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	243, // 292: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	247, // 293: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	249, // 294: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	251, // 295: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	253, // 296: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	217, // 297: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	221, // 298: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	223, // 299: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	225, // 300: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	228, // 301: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	256, // 302: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	259, // 303: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	9,   // 304: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 305: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 306: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 307: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	262, // 308: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	264, // 309: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	267, // 310: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
+	269, // 311: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
+	271, // 312: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
+	19,  // 313: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	29,  // 314: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	30,  // 315: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	30,  // 316: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	35,  // 317: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	38,  // 318: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	42,  // 319: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	45,  // 320: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	47,  // 321: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	40,  // 322: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 323: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	1,   // 324: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 325: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 326: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 327: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	49,  // 328: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	49,  // 329: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	49,  // 330: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	54,  // 331: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	56,  // 332: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	58,  // 333: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	60,  // 334: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	65,  // 335: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	60,  // 336: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	64,  // 337: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	68,  // 338: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	71,  // 339: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	73,  // 340: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	74,  // 341: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	77,  // 342: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	81,  // 343: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	100, // 344: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	81,  // 345: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	99,  // 346: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	81,  // 347: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	104, // 348: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	106, // 349: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	81,  // 350: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	81,  // 351: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	81,  // 352: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	84,  // 353: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	86,  // 354: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	88,  // 355: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	90,  // 356: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	92,  // 357: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	109, // 358: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	111, // 359: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	109, // 360: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	114, // 361: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	107, // 362: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	117, // 363: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	107, // 364: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	120, // 365: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	81,  // 366: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	171, // 367: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	124, // 368: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	127, // 369: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	131, // 370: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	133, // 371: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	107, // 372: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	136, // 373: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	138, // 374: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	139, // 375: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	142, // 376: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	144, // 377: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	139, // 378: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	139, // 379: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	139, // 380: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	139, // 381: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	149, // 382: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	152, // 383: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	154, // 384: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	157, // 385: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	139, // 386: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	160, // 387: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	161, // 388: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	164, // 389: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	161, // 390: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	170, // 391: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	161, // 392: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	168, // 393: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	173, // 394: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	171, // 395: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	171, // 396: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	176, // 397: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	185, // 398: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	187, // 399: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	176, // 400: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	190, // 401: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	181, // 402: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	177, // 403: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	196, // 404: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	193, // 405: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	199, // 406: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	201, // 407: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	203, // 408: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	181, // 409: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	204, // 410: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	181, // 411: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	181, // 412: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	212, // 413: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	214, // 414: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	216, // 415: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	231, // 416: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	234, // 417: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	231, // 418: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	231, // 419: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	231, // 420: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	231, // 421: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	240, // 422: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	242, // 423: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	244, // 424: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	248, // 425: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	250, // 426: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	252, // 427: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	254, // 428: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	218, // 429: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	222, // 430: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	224, // 431: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	226, // 432: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	229, // 433: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	257, // 434: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	260, // 435: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	10,  // 436: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 437: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 438: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	171, // 439: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	263, // 440: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	265, // 441: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	268, // 442: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
+	270, // 443: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
+	266, // 444: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
+	313, // [313:445] is the sub-list for method output_type
+	181, // [181:313] is the sub-list for method input_type
+	181, // [181:181] is the sub-list for extension type_name
+	181, // [181:181] is the sub-list for extension extendee
+	0,   // [0:181] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -19964,9 +20351,9 @@ func file_atoll_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   275,
+			NumMessages:   281,
 			NumExtensions: 0,
-			NumServices:   15,
+			NumServices:   16,
 		},
 		GoTypes:           file_atoll_proto_goTypes,
 		DependencyIndexes: file_atoll_proto_depIdxs,

@@ -31,7 +31,7 @@ func (f *FS) Check(ctx context.Context) error {
 		f: f, ctx: ctx, snap: snap,
 		orphans: map[uint64]bool{}, large: map[uint64]*paged{}, places: map[place]int64{}, sums: map[uint64]Usage{},
 	}
-	for _, step := range []func() error{c.readOrphans, c.readInodes, c.readEntries, c.readExtents, c.readAttrs, c.readNames, c.compare, c.readTotals, c.readRoom} {
+	for _, step := range []func() error{c.readOrphans, c.readInodes, c.readEntries, c.readSorted, c.readExtents, c.readAttrs, c.readNames, c.compare, c.readTotals, c.readRoom} {
 		if err := step(); err != nil {
 			return fmt.Errorf("check file system: %w", err)
 		}

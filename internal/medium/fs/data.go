@@ -210,6 +210,7 @@ func (f *FS) writeAt(ctx context.Context, in *inode, p []byte, off int64) (int, 
 		if off > begun {
 			in.size = max(in.size, off)
 			in.touch(true, true)
+			f.restamp(in)
 			f.dirty.add(in)
 		}
 	}()
@@ -334,6 +335,9 @@ func (f *FS) extend(ctx context.Context, in *inode, off, end int64) error {
 
 // resize makes a file longer or shorter. The caller holds the token and the lock.
 func (f *FS) resize(ctx context.Context, in *inode, size int64) error {
+	if size != in.size {
+		f.restamp(in)
+	}
 	if size >= in.size {
 		if size == in.size {
 			return nil

@@ -57,6 +57,9 @@
 //	    changed the same inode, or any name, after it.
 //	F12 When a call that changes something returns, every other client's read lease on it has been
 //	    revoked or has expired. No call waits for a lease beyond its expiry.
+//	F13 In a bucket, one change stamp of a file stands for one content, also after a crash. So its
+//	    pages are never written in place.
+//	F14 In a bucket, an entry's key in byte order changes in the same batch as the entry.
 //
 // # Locks
 //

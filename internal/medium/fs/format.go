@@ -14,10 +14,13 @@ import (
 // and big-endian numbers of 8 bytes; numbers in values are little-endian. A page is
 // 4 KiB of a file or of the volume.
 //
-//	s                what this is: "atollfs", 0, version (2; 1 knows no eras, and may have no totals)
+//	s                what this is: "atollfs", 0, version (2; 1 knows no eras, and may have no totals;
+//	                 3 is a bucket)
 //	n                inode numbers below this one may be in use
 //	i inode          an inode
 //	d inode cookie   an entry of a directory: inode (8), type (1), name
+//	b inode name     in a bucket, the same entry in byte order: inode (8); a directory's name ends in "/"
+//	c                every entry has such a key
 //	x inode region   where 16 MiB of a file are
 //	a inode name     an extended attribute; trusted.atoll.flags (4): 16 immutable, 32 append-only
 //	o inode          it has no name and was in use when this was written
@@ -62,6 +65,9 @@ const (
 	keyNames   = 'l'
 	keyTrash   = 'k'
 
+	keySorted    = 'b'
+	keyAllSorted = 'c'
+
 	keySessions = 'm'
 	keyRecovery = 'j'
 )
@@ -71,6 +77,9 @@ const (
 	version = 1 // of inodes
 	format1 = 1 // of the whole
 	format2 = 2
+	format3 = 3
+
+	objectVersion = 2 // Inodes have this version if they have any of a bucket's fields.
 )
 
 // slotBits is how much of a cookie tells names of equal hash apart.
@@ -158,6 +167,13 @@ const recordSize = 2 + 2 + 5*4 + 4*8 + 4*8
 //	24  8  size   32  8  pages   40  8  directory   48  8  entries
 //	56  8  access 64  8  change of data   72  8  change   80  8  birth
 //	88     what the flags say
+//
+// In a bucket, an inode may have version 2. That has more fields before what the flags say:
+//
+//	88  8  change stamp of a file's data; 0: unchanged since the file system became a bucket
+//	96  1  1: a directory that exists only for the objects below it; else 0
+//	97  2  length of the label
+//	99     label
 type record struct {
 	flags                       uint8
 	mode, nlink, uid, gid, rdev uint32
@@ -166,10 +182,42 @@ type record struct {
 	entries                     int64
 	atime, mtime, ctime, btime  int64
 	tail                        []byte
+	objectFields
+}
+
+// objectFields are what version 2 adds to an inode.
+type objectFields struct {
+	stamp    uint64
+	implicit bool
+	label    string
+}
+
+// objectFieldsSize is their size without the label.
+const objectFieldsSize = 8 + 1 + 2
+
+func (o objectFields) append(b []byte) []byte {
+	b = append(binary.LittleEndian.AppendUint64(b, o.stamp), 0)
+	if o.implicit {
+		b[len(b)-1] = 1
+	}
+	return append(binary.LittleEndian.AppendUint16(b, uint16(len(o.label))), o.label...)
+}
+
+func decodeObjectFields(b []byte) (o objectFields, rest []byte, err error) {
+	if len(b) >= objectFieldsSize && b[8] <= 1 {
+		if end := objectFieldsSize + int(binary.LittleEndian.Uint16(b[9:])); end <= len(b) {
+			o, rest = objectFields{binary.LittleEndian.Uint64(b), b[8] == 1, string(b[objectFieldsSize:end])}, b[end:]
+		}
+	}
+	if o == (objectFields{}) {
+		return o, nil, fmt.Errorf("an object's fields in an inode: %w", atoll.ErrCorrupt)
+	}
+	return o, rest, nil
 }
 
 func (r *record) append(b []byte) []byte {
 	le := binary.LittleEndian
+	start := len(b)
 	b = append(b, version, r.flags, 0, 0)
 	for _, v := range [...]uint32{r.mode, r.nlink, r.uid, r.gid, r.rdev} {
 		b = le.AppendUint32(b, v)
@@ -180,6 +228,10 @@ func (r *record) append(b []byte) []byte {
 	} {
 		b = le.AppendUint64(b, v)
 	}
+	if r.objectFields != (objectFields{}) {
+		b[start] = objectVersion
+		b = r.objectFields.append(b)
+	}
 	return append(b, r.tail...)
 }
 
@@ -188,7 +240,7 @@ func decodeRecord(b []byte) (r record, err error) {
 	if len(b) < recordSize {
 		return r, fmt.Errorf("inode of %d bytes: %w", len(b), atoll.ErrCorrupt)
 	}
-	if b[0] != version {
+	if b[0] != version && b[0] != objectVersion {
 		return r, fmt.Errorf("inode of format %d: %w", b[0], atoll.ErrVersion)
 	}
 	le := binary.LittleEndian
@@ -203,7 +255,10 @@ func decodeRecord(b []byte) (r record, err error) {
 	if r.size < 0 || r.pages < 0 || r.entries < 0 {
 		return r, fmt.Errorf("inode of size %d: %w", r.size, atoll.ErrCorrupt)
 	}
-	return r, nil
+	if b[0] == objectVersion {
+		r.objectFields, r.tail, err = decodeObjectFields(r.tail)
+	}
+	return r, err
 }
 
 // extent says that n pages of a file from page on lie in the volume from at on.

@@ -162,6 +162,7 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 		f.wg.Go(f.reap)
 		f.wg.Go(f.discarder)
 		f.wg.Go(f.janitor)
+		f.wg.Go(f.sorter)
 	}
 	return f, nil
 }
@@ -185,8 +186,11 @@ func (f *FS) load(ctx context.Context) error {
 		return fmt.Errorf("not a file system: %w", atoll.ErrCorrupt)
 	}
 	format := v[len(magic)]
-	if format != format1 && format != format2 {
-		return fmt.Errorf("file system of format %d, this program knows up to %d: %w", format, format2, atoll.ErrVersion)
+	if format < format1 || format > format3 {
+		return fmt.Errorf("file system of format %d, this program knows up to %d: %w", format, format3, atoll.ErrVersion)
+	}
+	if err := f.loadBucket(format); err != nil {
+		return err
 	}
 	v, err = f.index.get([]byte{keyNext})
 	if err == ErrNotExist {

@@ -23,6 +23,7 @@ type index struct {
 	done   atomic.Uint64 // commits
 	synced atomic.Uint64 // commits that are durable
 	totals totals
+	bucket bucket
 	counts sync.Mutex // held by the batch that changes how many users pages have
 
 	// loading is set while Open runs. What it commits needs no free space: it may stay in memory,
@@ -44,7 +45,7 @@ func openIndex(ctx context.Context, vol *volume.Volume, o Options, table int64) 
 	if err != nil {
 		return nil, err
 	}
-	return &index{Index: x, loading: true, totals: totals{fold: make(chan struct{}, 1)}}, nil
+	return &index{Index: x, loading: true, totals: totals{fold: make(chan struct{}, 1)}, bucket: bucket{unsorted: make(chan struct{}, 1)}}, nil
 }
 
 // get returns a copy of a value, ErrNotExist if there is none.

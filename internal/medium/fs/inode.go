@@ -71,6 +71,8 @@ type inode struct {
 	writer uint64 // the client whose writes may not be durable; 0 or severalWriters
 	writes uint64 // counts them
 
+	published uint64 // The object is durable once the index has synced this many commits; 0 if unknown.
+
 	flags    Flags // see flagsOf
 	hasFlags bool  // they were read
 }
@@ -134,6 +136,9 @@ func (in *inode) put(b *batch) {
 	r.flags &^= flagInline | flagTarget | flagExtents
 	if r.pages == 0 {
 		r.flags &^= flagShared
+	}
+	if r.stamp != 0 && (len(in.segs) > 0 || in.size != r.size) { // The stamp in memory is that of data which the index lacks.
+		r.stamp = newStamp()
 	}
 	switch {
 	case in.rec.mode&typeMask == modeLink:

@@ -292,6 +292,7 @@ func (f *FS) link(ctx context.Context, a *inode, page int64, b *inode, dst, page
 	b.size = max(b.size, dst*pageSize+size)
 	b.rec.size = max(b.rec.size, dst*pageSize+size)
 	b.touch(true, true)
+	f.restamp(b)
 	if len(b.segs) > 0 {
 		f.dirty.add(b)
 	}

@@ -80,6 +80,7 @@ func (f *FS) zero(ctx context.Context, in *inode, off, n int64) error {
 	if n <= 0 {
 		return nil
 	}
+	f.restamp(in)
 	end := off + n
 	if end == in.size {
 		end = (end + pageSize - 1) / pageSize * pageSize

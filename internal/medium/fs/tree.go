@@ -124,7 +124,9 @@ func (f *FS) enterName(b *batch, dir *inode, cookie uint64, name string, in *ino
 	dir.absent = entry{}
 	var room [9 + MaxName]byte
 	k := key2(keyEntry, dir.ino, cookie)
-	b.set(k.two(), appendEntry(room[:0], entry{ino: in.ino, kind: uint8(in.rec.mode >> 12), name: name}))
+	e := entry{ino: in.ino, kind: uint8(in.rec.mode >> 12), name: name}
+	b.set(k.two(), appendEntry(room[:0], e))
+	b.addSorted(dir.ino, e)
 }
 
 func (f *FS) dropName(b *batch, dir *inode, cookie uint64) {
@@ -213,6 +215,8 @@ type Make struct {
 	UID, GID uint32
 	Umask    uint32 // bits that Mode loses, unless the directory has a default ACL
 	Target   string // of a symbolic link
+
+	implicit bool // See MakeImplicit.
 }
 
 // Make makes a file, a directory, a symbolic link or a special file.
@@ -308,7 +312,7 @@ func (f *FS) born(b *batch, dir *inode, ino uint64, m Make) (*inode, error) {
 		}
 	}
 	if in.isDir() {
-		in.rec.nlink = 2
+		in.rec.nlink, in.rec.implicit = 2, m.implicit
 	}
 	if m.Mode&typeMask == modeLink {
 		in.inline = []byte(m.Target)
@@ -520,7 +524,12 @@ func (c *Client) UnlinkUnchanged(parent uint64, name string, seen *Attr) error {
 	if err := c.f.bury(parent, name); err != nil {
 		return err
 	}
-	return c.remove(parent, name, false, seen)
+	return c.remove(parent, name, false, func(in *inode) error {
+		if seen != nil && (in.ino != seen.Ino || in.size != seen.Size || in.rec.mtime != seen.Mtime) {
+			return ErrStale
+		}
+		return nil
+	})
 }
 
 // Rmdir removes an empty directory.
@@ -537,7 +546,8 @@ func (c *Client) Rmdir(parent uint64, name string) error {
 	return c.remove(parent, name, true, nil)
 }
 
-func (c *Client) remove(parent uint64, name string, wantDir bool, seen *Attr) error {
+// remove removes a name, unless allow, which may be nil, returns an error for its locked inode.
+func (c *Client) remove(parent uint64, name string, wantDir bool, allow func(*inode) error) error {
 	defer c.f.did(opRemove, time.Now())
 	defer c.settle()
 	f := c.f
@@ -554,10 +564,11 @@ func (c *Client) remove(parent uint64, name string, wantDir bool, seen *Attr) er
 		return err
 	}
 	b := f.index.batch()
-	switch err = cmp.Or(f.forbid(dir, anyFlag), f.forbid(in, anyFlag)); {
+	if err = cmp.Or(f.forbid(dir, anyFlag), f.forbid(in, anyFlag)); err == nil && allow != nil {
+		err = allow(in)
+	}
+	switch {
 	case err != nil:
-	case seen != nil && (in.ino != seen.Ino || in.size != seen.Size || in.rec.mtime != seen.Mtime):
-		err = ErrStale
 	case wantDir && !in.isDir():
 		err = ErrNotDir
 	case !wantDir && in.isDir():
@@ -567,6 +578,7 @@ func (c *Client) remove(parent uint64, name string, wantDir bool, seen *Attr) er
 	default:
 		c.mark(b, 0)
 		f.dropName(b, dir, e.cookie)
+		b.dropSorted(dir.ino, e)
 		dir.rec.entries--
 		dir.touch(true, true)
 		b.note(f.unname(in, dir, b))
@@ -931,6 +943,10 @@ func (m *move) check() error {
 // do makes the changes.
 func (m *move) do(b *batch) error {
 	f := m.f
+	b.dropSorted(m.from.ino, m.e)
+	if m.victim != nil {
+		b.dropSorted(m.to.ino, m.ve)
+	}
 	if m.victim != nil && !m.exchange {
 		if err := f.unname(m.victim, m.to, b); err != nil {
 			return err

@@ -344,6 +344,9 @@ func (f *FS) takeOff(in *inode, pieces []piece) ([]piece, error) {
 		s.taken, s.flying = true, true
 		for p := s.page; p < s.end(); {
 			at, n, err := f.where(in, p, s.end()-p)
+			if f.isBucket() { // New pages enter the index together with their stamp (F13).
+				at = -1
+			}
 			if err == nil && at >= 0 && in.rec.flags&flagShared != 0 {
 				at, n, err = f.alone(at, n)
 			}
@@ -485,7 +488,7 @@ func (f *FS) record(in *inode, fl flight, pieces []piece, b *batch) error {
 			continue
 		}
 		r, err := f.region(in, p.page/regionPages)
-		if err == nil && in.rec.flags&flagShared != 0 {
+		if err == nil && (in.rec.flags&flagShared != 0 || f.isBucket()) {
 			err = f.cutExtents(in, p.page, p.n, b)
 		}
 		if err != nil {

@@ -63,11 +63,11 @@ func Program(name string) string {
 	return path
 }
 
-// Installed returns the kinds that can be started here. ATOLL_S3 restricts them to one.
+// Installed returns the kinds that can be started here. ATOLL_STORE restricts them to one.
 func Installed() []Kind {
 	var kinds []Kind
 	for _, k := range []Kind{Garage, RadosGW, MinIO} {
-		if only := os.Getenv("ATOLL_S3"); Program(string(k)) != "" && (only == "" || only == string(k)) {
+		if only := os.Getenv("ATOLL_STORE"); Program(string(k)) != "" && (only == "" || only == string(k)) {
 			kinds = append(kinds, k)
 		}
 	}

@@ -22,4 +22,7 @@ spec:
   ports:
     - {name: api, port: 7400}
     - {name: nbd, port: 10809}
+    {{- if .Values.server.s3 }}
+    - {name: s3, port: 9000}
+    {{- end }}
 {{- end }}

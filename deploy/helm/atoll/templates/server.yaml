@@ -23,6 +23,9 @@
   "host" "$(NODE_NAME)"
   "memory" "$(MEMORY_MIB)M"
   "peer-secret-file" "/etc/atoll-peers/secret" }}
+{{- if $s.s3 }}
+{{- $_ := set $settings "s3" "0.0.0.0:9000" }}
+{{- end }}
 {{- range $key, $value := $s.settings }}
 {{- if has $key (list "data" "disk" "listen" "nbd" "advertise" "peers" "peer-secret-file" "join" "token") }}
 {{- fail (printf "server.settings.%s is set by the chart" $key) }}
@@ -121,6 +124,9 @@ spec:
             - {name: api, containerPort: 7400}
             - {name: discovery, containerPort: 7403}
             - {name: nbd, containerPort: 10809}
+            {{- if $s.s3 }}
+            - {name: s3, containerPort: 9000}
+            {{- end }}
           readinessProbe:
             httpGet: {scheme: HTTPS, port: api, path: /healthz}
             periodSeconds: 3

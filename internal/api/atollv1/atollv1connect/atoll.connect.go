@@ -64,6 +64,8 @@ const (
 	EncryptionServiceName = "atoll.v1.EncryptionService"
 	// DemoServiceName is the fully-qualified name of the DemoService service.
 	DemoServiceName = "atoll.v1.DemoService"
+	// S3ServiceName is the fully-qualified name of the S3Service service.
+	S3ServiceName = "atoll.v1.S3Service"
 )
 
 // These constants are the fully-qualified names of the RPCs defined in this package. They're
@@ -433,6 +435,15 @@ const (
 	DemoServiceInjectProcedure = "/atoll.v1.DemoService/Inject"
 	// DemoServiceAddNodeProcedure is the fully-qualified name of the DemoService's AddNode RPC.
 	DemoServiceAddNodeProcedure = "/atoll.v1.DemoService/AddNode"
+	// S3ServiceCreateAccessKeyProcedure is the fully-qualified name of the S3Service's CreateAccessKey
+	// RPC.
+	S3ServiceCreateAccessKeyProcedure = "/atoll.v1.S3Service/CreateAccessKey"
+	// S3ServiceListAccessKeysProcedure is the fully-qualified name of the S3Service's ListAccessKeys
+	// RPC.
+	S3ServiceListAccessKeysProcedure = "/atoll.v1.S3Service/ListAccessKeys"
+	// S3ServiceRevokeAccessKeyProcedure is the fully-qualified name of the S3Service's RevokeAccessKey
+	// RPC.
+	S3ServiceRevokeAccessKeyProcedure = "/atoll.v1.S3Service/RevokeAccessKey"
 )
 
 // ClusterServiceClient is a client for the atoll.v1.ClusterService service.
@@ -5235,4 +5246,144 @@ func (UnimplementedDemoServiceHandler) Inject(context.Context, *atollv1.InjectRe
 
 func (UnimplementedDemoServiceHandler) AddNode(context.Context, *atollv1.AddNodeRequest) (*atollv1.AddNodeResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.DemoService.AddNode is not implemented"))
+}
+
+// S3ServiceClient is a client for the atoll.v1.S3Service service.
+type S3ServiceClient interface {
+	// CreateAccessKey makes a key. Its response is the only one that has the secret.
+	CreateAccessKey(context.Context, *atollv1.CreateAccessKeyRequest) (*atollv1.CreateAccessKeyResponse, error)
+	// ListAccessKeys lists the caller's keys, or all for an administrator.
+	ListAccessKeys(context.Context, *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error)
+	// RevokeAccessKey deletes a key. When it returns, no server accepts a new request with it.
+	RevokeAccessKey(context.Context, *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error)
+}
+
+// NewS3ServiceClient constructs a client for the atoll.v1.S3Service service. By default, it uses
+// the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
+// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
+// connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewS3ServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) S3ServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	s3ServiceMethods := atollv1.File_atoll_proto.Services().ByName("S3Service").Methods()
+	return &s3ServiceClient{
+		createAccessKey: connect.NewClient[atollv1.CreateAccessKeyRequest, atollv1.CreateAccessKeyResponse](
+			httpClient,
+			baseURL+S3ServiceCreateAccessKeyProcedure,
+			connect.WithSchema(s3ServiceMethods.ByName("CreateAccessKey")),
+			connect.WithClientOptions(opts...),
+		),
+		listAccessKeys: connect.NewClient[atollv1.ListAccessKeysRequest, atollv1.ListAccessKeysResponse](
+			httpClient,
+			baseURL+S3ServiceListAccessKeysProcedure,
+			connect.WithSchema(s3ServiceMethods.ByName("ListAccessKeys")),
+			connect.WithClientOptions(opts...),
+		),
+		revokeAccessKey: connect.NewClient[atollv1.RevokeAccessKeyRequest, atollv1.AccessKey](
+			httpClient,
+			baseURL+S3ServiceRevokeAccessKeyProcedure,
+			connect.WithSchema(s3ServiceMethods.ByName("RevokeAccessKey")),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// s3ServiceClient implements S3ServiceClient.
+type s3ServiceClient struct {
+	createAccessKey *connect.Client[atollv1.CreateAccessKeyRequest, atollv1.CreateAccessKeyResponse]
+	listAccessKeys  *connect.Client[atollv1.ListAccessKeysRequest, atollv1.ListAccessKeysResponse]
+	revokeAccessKey *connect.Client[atollv1.RevokeAccessKeyRequest, atollv1.AccessKey]
+}
+
+// CreateAccessKey calls atoll.v1.S3Service.CreateAccessKey.
+func (c *s3ServiceClient) CreateAccessKey(ctx context.Context, req *atollv1.CreateAccessKeyRequest) (*atollv1.CreateAccessKeyResponse, error) {
+	response, err := c.createAccessKey.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListAccessKeys calls atoll.v1.S3Service.ListAccessKeys.
+func (c *s3ServiceClient) ListAccessKeys(ctx context.Context, req *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error) {
+	response, err := c.listAccessKeys.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RevokeAccessKey calls atoll.v1.S3Service.RevokeAccessKey.
+func (c *s3ServiceClient) RevokeAccessKey(ctx context.Context, req *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error) {
+	response, err := c.revokeAccessKey.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// S3ServiceHandler is an implementation of the atoll.v1.S3Service service.
+type S3ServiceHandler interface {
+	// CreateAccessKey makes a key. Its response is the only one that has the secret.
+	CreateAccessKey(context.Context, *atollv1.CreateAccessKeyRequest) (*atollv1.CreateAccessKeyResponse, error)
+	// ListAccessKeys lists the caller's keys, or all for an administrator.
+	ListAccessKeys(context.Context, *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error)
+	// RevokeAccessKey deletes a key. When it returns, no server accepts a new request with it.
+	RevokeAccessKey(context.Context, *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error)
+}
+
+// NewS3ServiceHandler builds an HTTP handler from the service implementation. It returns the path
+// on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewS3ServiceHandler(svc S3ServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	s3ServiceMethods := atollv1.File_atoll_proto.Services().ByName("S3Service").Methods()
+	s3ServiceCreateAccessKeyHandler := connect.NewUnaryHandlerSimple(
+		S3ServiceCreateAccessKeyProcedure,
+		svc.CreateAccessKey,
+		connect.WithSchema(s3ServiceMethods.ByName("CreateAccessKey")),
+		connect.WithHandlerOptions(opts...),
+	)
+	s3ServiceListAccessKeysHandler := connect.NewUnaryHandlerSimple(
+		S3ServiceListAccessKeysProcedure,
+		svc.ListAccessKeys,
+		connect.WithSchema(s3ServiceMethods.ByName("ListAccessKeys")),
+		connect.WithHandlerOptions(opts...),
+	)
+	s3ServiceRevokeAccessKeyHandler := connect.NewUnaryHandlerSimple(
+		S3ServiceRevokeAccessKeyProcedure,
+		svc.RevokeAccessKey,
+		connect.WithSchema(s3ServiceMethods.ByName("RevokeAccessKey")),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/atoll.v1.S3Service/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case S3ServiceCreateAccessKeyProcedure:
+			s3ServiceCreateAccessKeyHandler.ServeHTTP(w, r)
+		case S3ServiceListAccessKeysProcedure:
+			s3ServiceListAccessKeysHandler.ServeHTTP(w, r)
+		case S3ServiceRevokeAccessKeyProcedure:
+			s3ServiceRevokeAccessKeyHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedS3ServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedS3ServiceHandler struct{}
+
+func (UnimplementedS3ServiceHandler) CreateAccessKey(context.Context, *atollv1.CreateAccessKeyRequest) (*atollv1.CreateAccessKeyResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.CreateAccessKey is not implemented"))
+}
+
+func (UnimplementedS3ServiceHandler) ListAccessKeys(context.Context, *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.ListAccessKeys is not implemented"))
+}
+
+func (UnimplementedS3ServiceHandler) RevokeAccessKey(context.Context, *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.S3Service.RevokeAccessKey is not implemented"))
 }

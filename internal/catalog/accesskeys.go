@@ -1,0 +1,245 @@
+package catalog
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base32"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/crypt"
+)
+
+// An access key is this record under /atoll/1/s3key/<id>, from format level 6 on:
+//
+//	id            20 characters: "AT" and base32
+//	user          whose it is; userCreated tells that user from a later one of the same name
+//	readOnly      these three limit it, and may be absent
+//	bucket
+//	prefix
+//	created       times; without expires it lasts until it is revoked
+//	expires
+//	secret        in base64: 40 hexadecimal digits, or with key these sealed by AES-256-GCM
+//	key           in base64: a key of its own, wrapped like a medium's. The first 8 bytes of
+//	              the ID's SHA-256 stand for the medium.
+const (
+	accessKeyPrefix = root + "s3key/"
+
+	// These constants limit the access keys of one user and of the cluster.
+	maxUserAccessKeys = 1000
+	maxAccessKeys     = 10_000
+
+	// An ID has 20 characters and a secret 40, as clients expect.
+	accessKeyIDLength = 20
+	accessKeyAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
+	accessSecretBytes = 20
+)
+
+// S3CacheTime is how long a server may use an access key or a bucket's record, counted from before it
+// read them. Whoever withdraws a permission waits that long before reporting success.
+const S3CacheTime = 200 * time.Millisecond
+
+// AccessKey lets an S3 client act as a user. A signature is checked with the secret itself, so
+// that cannot be stored as a hash.
+type AccessKey struct {
+	ID   string `json:"id"`
+	User string `json:"user"`
+	// UserCreated tells the user from a later one of the same name.
+	UserCreated time.Time `json:"userCreated"`
+	ReadOnly    bool      `json:"readOnly,omitempty"`
+	Bucket      string    `json:"bucket,omitempty"`
+	Prefix      string    `json:"prefix,omitempty"`
+	Created     time.Time `json:"created"`
+	Expires     time.Time `json:"expires,omitzero"`
+	// Stored is the secret. If Key is set, it is sealed with that key, which the cluster's key wraps.
+	Stored []byte        `json:"secret"`
+	Key    crypt.Wrapped `json:"key,omitempty"`
+	Rev    int64         `json:"-"`
+}
+
+// Expired reports whether the key's time has passed.
+func (k *AccessKey) Expired(now time.Time) bool { return !k.Expires.IsZero() && !now.Before(k.Expires) }
+
+// BelongsTo reports whether the key was made for this very user.
+func (k *AccessKey) BelongsTo(u User) bool {
+	return k.User == u.Name && (u.Name == Root || k.UserCreated.Equal(u.Created))
+}
+
+// binding takes the place of a medium's ID in the wrapped key, and so ties that to this record.
+func (k *AccessKey) binding() atoll.MediumID {
+	sum := sha256.Sum256([]byte(k.ID))
+	return atoll.MediumID(binary.BigEndian.Uint64(sum[:]))
+}
+
+// Secret returns the key's secret. It may fail with crypt.ErrKey.
+func (k *AccessKey) Secret(ring *crypt.Keyring) (string, error) {
+	if len(k.Key) == 0 {
+		return string(k.Stored), nil
+	}
+	secret, err := ring.Unseal(k.binding(), k.Key, k.Stored)
+	if err != nil {
+		return "", fmt.Errorf("decrypt access key %s: %w", k.ID, err)
+	}
+	return string(secret), nil
+}
+
+// wrap protects the secret with a cluster key, unless with is empty.
+func (k *AccessKey) wrap(ring *crypt.Keyring, with crypt.KeyID) (err error) {
+	switch {
+	case with == "":
+	case len(k.Key) > 0:
+		k.Key, err = ring.Rewrap(k.binding(), k.Key, with)
+	default:
+		if k.Key, err = ring.Generate(k.binding(), with); err == nil {
+			k.Stored, err = ring.Seal(k.binding(), k.Key, k.Stored)
+		}
+	}
+	return err
+}
+
+// CreateAccessKey records a key with the user and limits of k, and returns it with its new ID and secret.
+// It forgets the keys that have expired.
+func (c *Catalog) CreateAccessKey(ctx context.Context, k AccessKey, ring *crypt.Keyring) (_ AccessKey, secret string, err error) {
+	ctx, done := bound(ctx)
+	defer done()
+	if err := c.admitAccessKey(ctx, k.User); err != nil {
+		return AccessKey{}, "", fmt.Errorf("create an access key for user %q: %w", k.User, err)
+	}
+	var random [accessKeyIDLength + accessSecretBytes]byte
+	rand.Read(random[:])
+	k.ID = ("AT" + base32.NewEncoding(accessKeyAlphabet).EncodeToString(random[:accessKeyIDLength]))[:accessKeyIDLength]
+	secret = hex.EncodeToString(random[accessKeyIDLength:])
+	k.Stored, k.Key, k.Rev, k.Created = []byte(secret), nil, 0, now()
+	for range maxRaces {
+		if err = c.putAccessKey(ctx, k, ring); !errors.Is(err, atoll.ErrConflict) {
+			break
+		}
+	}
+	if err != nil {
+		return AccessKey{}, "", fmt.Errorf("create an access key for user %q: %w", k.User, err)
+	}
+	k.Stored = nil
+	return k, secret, nil
+}
+
+func (c *Catalog) admitAccessKey(ctx context.Context, user string) error {
+	if err := c.State().RequireLevel(LevelS3, "S3", atoll.ErrUnsupported); err != nil {
+		return err
+	}
+	keys, err := c.AccessKeys(ctx)
+	if err != nil {
+		return err
+	}
+	all, own := 0, 0
+	for _, k := range keys {
+		if k.Expired(now()) {
+			if err := c.RemoveAccessKey(ctx, k.ID); err != nil {
+				return err
+			}
+		} else if all++; k.User == user {
+			own++
+		}
+	}
+	if all >= maxAccessKeys || own >= maxUserAccessKeys {
+		return fmt.Errorf("a user may have %d and the cluster %d; revoke some: %w", maxUserAccessKeys, maxAccessKeys, atoll.ErrTooLarge)
+	}
+	return c.admit(user)
+}
+
+// putAccessKey replaces the record that was read at k.Rev, wrapped with the cluster's present key.
+// It returns ErrConflict if either has changed.
+func (c *Catalog) putAccessKey(ctx context.Context, k AccessKey, ring *crypt.Keyring) error {
+	e, err := c.Encryption(ctx)
+	if err == nil {
+		err = k.wrap(ring, e.Key)
+	}
+	if err != nil {
+		return err
+	}
+	ctx, done := bound(ctx)
+	defer done()
+	w, key := c.mark(), accessKeyPrefix+k.ID
+	_, ok, err := c.commit(ctx, w, Txn{
+		If: []Cmp{{Key: key, Rev: k.Rev}, {Key: keyEncryption, Rev: e.Rev}}, Then: []Op{{Key: key, Value: encode(w, k)}}, Read: []string{key},
+	})
+	if err == nil && !ok {
+		err = atoll.ErrConflict
+	}
+	return err
+}
+
+// WrapAccessKeys wraps every access key with the cluster's present key, if it has one.
+func (c *Catalog) WrapAccessKeys(ctx context.Context, ring *crypt.Keyring) error {
+	for range maxRaces {
+		e, err := c.Encryption(ctx)
+		if err != nil || e.Key == "" {
+			return err
+		}
+		keys, err := c.AccessKeys(ctx)
+		for i := 0; i < len(keys) && err == nil; i++ {
+			if keys[i].Key.KeyID() == e.Key {
+				continue
+			}
+			if err = c.putAccessKey(ctx, keys[i], ring); err != nil {
+				err = fmt.Errorf("wrap access key %s: %w", keys[i].ID, err)
+			}
+		}
+		if !errors.Is(err, atoll.ErrConflict) {
+			return err
+		}
+	}
+	return fmt.Errorf("wrap the access keys: %w", atoll.ErrConflict)
+}
+
+// AccessKey returns the record of a key, also of an expired one, or ErrNotExist.
+func (c *Catalog) AccessKey(ctx context.Context, id string) (k AccessKey, err error) {
+	missing := fmt.Errorf("access key %.20q: %w", id, atoll.ErrNotExist) // A secret in the place of the ID is cut short.
+	if len(id) != accessKeyIDLength || strings.Trim(id, accessKeyAlphabet) != "" {
+		return k, missing
+	}
+	ctx, done := bound(ctx)
+	defer done()
+	got, err := c.read(ctx, accessKeyPrefix+id)
+	if err != nil {
+		return k, fmt.Errorf("find access key %s: %w", id, err)
+	}
+	if got[0].Mod == 0 {
+		return k, missing
+	}
+	k.Rev = got[0].Mod
+	err = decode(got[0], &k)
+	return k, err
+}
+
+// AccessKeys returns all keys, ordered by their IDs.
+func (c *Catalog) AccessKeys(ctx context.Context) ([]AccessKey, error) {
+	ctx, done := bound(ctx)
+	defer done()
+	kvs, _, err := c.scan(ctx, accessKeyPrefix, "", 0)
+	keys := make([]AccessKey, len(kvs))
+	for i := 0; i < len(kvs) && err == nil; i++ {
+		keys[i].Rev = kvs[i].Mod
+		err = decode(kvs[i], &keys[i])
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list access keys: %w", err)
+	}
+	return keys, nil
+}
+
+// RemoveAccessKey deletes a key. One that is not there is no error.
+func (c *Catalog) RemoveAccessKey(ctx context.Context, id string) error {
+	ctx, done := bound(ctx)
+	defer done()
+	key := accessKeyPrefix + id
+	if _, _, err := c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Kind: IfExists}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}}); err != nil {
+		return fmt.Errorf("remove access key %s: %w", id, err)
+	}
+	return nil
+}

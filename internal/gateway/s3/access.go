@@ -1,0 +1,59 @@
+package s3
+
+import "strings"
+
+// authorize refuses an operation that neither the key nor the bucket's policy allows.
+func (q *request) authorize() error {
+	op, b, subject := q.op, q.bucket, q.objectKey
+	switch op.scope {
+	case openScope:
+		return nil
+	case serviceScope:
+		if q.key == nil {
+			return errAccessDenied
+		}
+		return nil
+	case listScope:
+		subject = q.query.Get("prefix")
+	}
+	if owner := q.header.Get("X-Amz-Expected-Bucket-Owner"); owner != "" && owner != b.Owner {
+		return errAccessDenied
+	}
+	err := q.permit(b, op.scope, op.writes, subject)
+	if err != nil && op.public && b.isPublic(op.scope, subject) {
+		return nil
+	}
+	return err
+}
+
+// permit returns nil if the request's key may act on subject, which is an object's key or the prefix of a listing.
+func (q *request) permit(b Bucket, s scope, writes bool, subject string) error {
+	k := q.key
+	switch {
+	case k == nil || !q.Backend.May(k, b.Owner):
+		return errAccessDenied
+	case k.Bucket != "" && k.Bucket != b.address():
+		return accessDenied("The access key is limited to the bucket %s.", k.Bucket)
+	case writes && k.ReadOnly:
+		return accessDenied("The access key is read-only.")
+	case writes && b.Version != "":
+		return accessDenied("Versions are read-only.")
+	case s == rulesScope && k.Bucket != "" && (writes || k.Prefix != ""):
+		return accessDenied("The access key is limited to objects, and does not cover the bucket itself.")
+	case (s == objectScope || s == listScope) && !strings.HasPrefix(subject, k.Prefix):
+		return accessDenied("The access key is limited to the prefix %s.", k.Prefix)
+	}
+	return nil
+}
+
+// isPublic reports whether the policy lets anyone read subject. It never does for a version, which has
+// objects that were deleted since.
+func (b Bucket) isPublic(s scope, subject string) bool {
+	for _, g := range b.Rules.Public {
+		covers := subject == g.Prefix || !g.Exact && strings.HasPrefix(subject, g.Prefix)
+		if b.Version == "" && (s == presentScope || covers && g.List == (s == listScope)) {
+			return true
+		}
+	}
+	return false
+}

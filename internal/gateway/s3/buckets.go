@@ -1,0 +1,133 @@
+package s3
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+const (
+	// maxRulesBody bounds a request that sets rules or tags.
+	maxRulesBody = 32 << 10
+	maxBuckets   = 10_000
+)
+
+// Rules are what S3 clients have set for a bucket. label.go describes their stored form.
+type Rules struct {
+	Policy    string          `json:"policy,omitempty"`
+	Public    []grant         `json:"public,omitempty"`
+	CORS      []corsRule      `json:"cors,omitempty"`
+	Lifecycle []lifecycleRule `json:"lifecycle,omitempty"`
+	Tags      []pair          `json:"tags,omitempty"`
+}
+
+func (q *request) configure(status int, change func(*Rules)) error {
+	q.committed = true
+	err := q.Backend.Configure(q.ctx, q.bucket, change)
+	if errors.Is(err, atoll.ErrNotExist) {
+		err = errNoSuchBucket
+	}
+	if err != nil {
+		return err
+	}
+	return q.finish(status)
+}
+
+func clearRules(change func(*Rules)) func(*request) error {
+	return func(q *request) error { return q.configure(http.StatusNoContent, change) }
+}
+
+func emptyReply(root string) func(*request) error {
+	return func(q *request) error { return q.reply(root, func(*document) {}) }
+}
+
+func (q *request) headBucket() error { return q.finish(http.StatusOK) }
+
+func (q *request) listBuckets() error {
+	limit, err := q.number("max-buckets", maxBuckets, maxBuckets)
+	if err != nil {
+		return err
+	}
+	all, err := q.Backend.Buckets(q.ctx, q.key)
+	if err != nil {
+		return err
+	}
+	prefix, after := q.query.Get("prefix"), q.query.Get("continuation-token")
+	all = slices.DeleteFunc(all, func(b Bucket) bool {
+		return q.key.Bucket != "" && b.Name != q.key.Bucket || !strings.HasPrefix(b.Name, prefix) || b.Name <= after
+	})
+	return q.reply("ListAllMyBucketsResult", func(d *document) {
+		d.user("Owner", q.key.User)
+		d.element("Buckets", func() {
+			for _, b := range all[:min(len(all), limit)] {
+				d.element("Bucket", func() {
+					d.text("Name", b.Name)
+					d.time("CreationDate", b.Created)
+				})
+			}
+		})
+		if d.optional("Prefix", prefix); len(all) > limit && limit > 0 {
+			d.text("ContinuationToken", all[limit-1].Name)
+		}
+	})
+}
+
+// createBucket succeeds for a bucket that the key can already use, as Amazon's first region does. Many clients
+// call it before each upload.
+func (q *request) createBucket() error {
+	if k := q.key; k.ReadOnly || k.Bucket != "" && k.Bucket != q.bucketName {
+		return accessDenied("The access key is read-only, or limited to another bucket.")
+	}
+	if _, err := q.readAll(maxRulesBody); err != nil { // It names a region, and any will do.
+		return err
+	}
+	b, err := q.findBucket(q.bucketName)
+	if err == errNoSuchBucket || err == nil && b.Version != "" {
+		if err := api.CheckBucketName(q.bucketName); err != nil {
+			return refuse(400, "InvalidBucketName", "%v", err)
+		}
+		q.committed = true
+		if err = q.Backend.Create(q.ctx, q.key, q.bucketName); errors.Is(err, atoll.ErrExist) {
+			b, err = q.findBucket(q.bucketName)
+		} else {
+			b.Owner = q.key.User
+		}
+	}
+	if err == errNoSuchBucket || err == nil && !q.Backend.May(q.key, b.Owner) {
+		return refuse(409, "BucketAlreadyExists", `The name is taken. The owner of a file system makes it a bucket with "atoll s3 bucket enable".`)
+	}
+	if err != nil {
+		return err
+	}
+	q.w.Header().Set("Location", "/"+q.bucketName)
+	return q.finish(http.StatusOK)
+}
+
+// deleteBucket refuses while there are files or keys. Empty directories and unfinished uploads go with the bucket.
+func (q *request) deleteBucket() error {
+	w := &walker{store: q.store, ctx: q.ctx, visit: func(key string, o *fs.Object) error {
+		if o.IsDir() && o.Label == "" {
+			return nil
+		}
+		return refuse(409, "BucketNotEmpty", "The bucket is not empty: it has %q.", key)
+	}}
+	if err := w.run(); err != nil { // Other requests need not be held up to find that out.
+		return err
+	}
+	q.committed = true
+	err := q.visit.Delete(q.ctx, w.run)
+	switch {
+	case errors.Is(err, atoll.ErrBusy):
+		return refuse(409, "OperationAborted", "%v", err)
+	case errors.Is(err, atoll.ErrNotExist):
+		return errNoSuchBucket
+	case err != nil:
+		return err
+	}
+	return q.finish(http.StatusNoContent)
+}

@@ -1,0 +1,233 @@
+package s3
+
+import (
+	"cmp"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+const (
+	headerCopySource = "X-Amz-Copy-Source"
+	// copyStep is how much is copied between two calls of keepAlive.
+	copyStep = 64 << 20
+)
+
+// source is what a copy reads: size bytes of an object.
+type source struct {
+	object
+	io.Reader
+	size   int64
+	key    string
+	shares bool // The object is in the destination's file system.
+	close  func(err error)
+}
+
+// openSource opens the object that the request names, or a span of it, if the client may read it and the conditions hold.
+func (q *request) openSource(want *span) (src source, err error) {
+	address, version, _ := strings.Cut(q.header.Get(headerCopySource), "?versionId=")
+	if version != "" && version != nullVersion {
+		return src, notImplemented("versions of objects")
+	}
+	address, err = url.PathUnescape(address)
+	name, key, _ := strings.Cut(strings.TrimPrefix(address, "/"), "/")
+	if err != nil || name == "" || key == "" {
+		return src, invalidArgument("x-amz-copy-source must be BUCKET/KEY, percent-encoded.")
+	}
+	b, err := q.findBucket(name)
+	if err != nil {
+		return src, err
+	}
+	if err := q.permit(b, objectScope, false, key); err != nil && !b.isPublic(objectScope, key) {
+		return src, err
+	}
+	visit, shares := Visit{Files: q.store.Client, Leave: func(bool) {}}, b.ID == q.bucket.ID && b.Version == ""
+	if !shares {
+		if visit, err = q.open(b, false); err != nil {
+			return src, err
+		}
+	}
+	if visit.Primary != nil {
+		src, err = q.openRemoteSource(visit.Primary, b, key, want)
+	} else {
+		src, err = q.openLocalSource(store{visit.Files}, key, want)
+	}
+	if err != nil {
+		visit.Leave(transient(err))
+		return src, err
+	}
+	closeObject := src.close
+	src.key, src.shares, src.close = key, shares, func(err error) {
+		closeObject(err)
+		visit.Leave(transient(err))
+	}
+	if unmodified, err := checkRead(q.header, headerCopySource+"-", src.object); unmodified || err != nil {
+		src.close(nil)
+		return src, errPrecondition
+	}
+	return src, nil
+}
+
+func (q *request) openLocalSource(s store, key string, want *span) (source, error) {
+	o, err := s.findKey(key)
+	if err != nil {
+		return source{}, err
+	}
+	part := *cmp.Or(want, &span{0, o.Size})
+	if part.off+part.size > o.Size {
+		s.release(o.Ino)
+		return source{}, errInvalidRange
+	}
+	return source{object: o, Reader: &fileReader{q.ctx, s, o, part}, size: part.size, close: func(error) { s.release(o.Ino) }}, nil
+}
+
+// openRemoteSource reads from the source's primary, which checks the access key's permission again.
+func (q *request) openRemoteSource(primary http.RoundTripper, b Bucket, key string, want *span) (src source, err error) {
+	get := (&http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/" + b.address() + "/" + key}, Header: http.Header{}}).WithContext(q.ctx)
+	if get.Header.Set(headerKey, q.key.ID); want != nil {
+		get.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", want.off, want.off+want.size-1))
+	}
+	resp, err := primary.RoundTrip(get)
+	if err != nil {
+		return src, fmt.Errorf("read from the source's primary: %v: %w", err, atoll.ErrUnreachable)
+	}
+	src = source{Reader: remoteReader{resp.Body}, size: resp.ContentLength, close: func(error) { _ = resp.Body.Close() }}
+	switch status := resp.StatusCode; {
+	case status == http.StatusNotFound:
+		err = errNoSuchKey
+	case status == http.StatusForbidden:
+		err = errAccessDenied
+	case status == http.StatusRequestedRangeNotSatisfiable, status/100 == 2 && want != nil && src.size != want.size:
+		err = errInvalidRange
+	case status/100 != 2:
+		err = fmt.Errorf("the source's primary answered %s: %w", resp.Status, atoll.ErrUnavailable)
+	default:
+		text, _ := base64.StdEncoding.DecodeString(resp.Header.Get(headerLabel)) // decodeLabel refuses a partial one.
+		modified, _ := http.ParseTime(resp.Header.Get("Last-Modified"))
+		src.Mtime = modified.UnixNano()
+		src.label, err = decodeLabel(string(text))
+	}
+	if err != nil {
+		src.close(err)
+	}
+	return src, err
+}
+
+// remoteReader gives a broken connection its kind of error.
+type remoteReader struct{ io.Reader }
+
+// Read implements io.Reader.
+func (r remoteReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if err != nil && err != io.EOF {
+		err = fmt.Errorf("read from the source's primary: %v: %w", err, atoll.ErrUnreachable)
+	}
+	return n, err
+}
+
+// replaces reports whether a directive asks for the request's values instead of the source's.
+func (q *request) replaces(directive string) (bool, error) {
+	switch value := q.header.Get(directive); value {
+	case "", "COPY", "REPLACE":
+		return value == "REPLACE", nil
+	}
+	return false, invalidArgument("%s must be COPY or REPLACE.", strings.ToLower(directive))
+}
+
+func (q *request) copyObject() (err error) {
+	l, badLabel := q.newLabel()
+	newHeaders, badHeaders := q.replaces("X-Amz-Metadata-Directive")
+	newTags, badTags := q.replaces("X-Amz-Tagging-Directive")
+	a, badAlgorithm := parseAlgorithm(q.header.Get(checksumPrefix + "Algorithm"))
+	if err := cmp.Or(badLabel, badHeaders, badTags, badAlgorithm); err != nil {
+		return err
+	}
+	src, err := q.openSource(nil)
+	if err != nil {
+		return err
+	}
+	defer func() { src.close(err) }()
+	if src.shares && src.key == q.objectKey && !newHeaders && !newTags && a == "" && q.header.Get("X-Amz-Storage-Class") == "" {
+		return invalidRequest("A copy of an object onto itself must change something, such as its metadata.")
+	}
+	if !newHeaders {
+		l.headers = src.headers
+	}
+	if !newTags {
+		l.tags = src.tags
+	}
+	var o object
+	if src.shares && src.size > 0 && (a == "" || a == src.checksum.algorithm) {
+		o, err = q.storeObject(l, func(ino uint64) (digests, error) { return src.digests, q.share(src.object, ino, 0) })
+	} else {
+		content := newPayload(src, src.size, src.size)
+		if err = content.compute(cmp.Or(a, src.checksum.algorithm)); err == nil {
+			o, err = q.storePayload(content, l)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return q.replyCopied("CopyObjectResult", o)
+}
+
+func (q *request) replyCopied(root string, o object) error {
+	return q.reply(root, func(d *document) {
+		d.text("ETag", o.quotedETag())
+		d.time("LastModified", o.modified())
+		o.checksum.write(d)
+	})
+}
+
+// share copies an object into a file of the same file system, at an offset. Where that is a multiple of 4 KiB, the two share pages.
+func (q *request) share(from object, to uint64, at int64) error {
+	if to == 0 {
+		return errDirContent
+	}
+	if err := q.reserve(q.claim.Held() + largeBuffer); err != nil { // The file system copies through a buffer.
+		return err
+	}
+	defer q.claim.Set(q.claim.Held() - largeBuffer)
+	for off := int64(0); off < from.Size; off += copyStep {
+		if _, err := q.store.Copy(q.ctx, from.Ino, off, to, at+off, min(copyStep, from.Size-off)); err != nil {
+			return err
+		}
+		if err := q.keepAlive(); err != nil {
+			return err
+		}
+	}
+	return q.store.unchanged(from)
+}
+
+func (q *request) copyPart() (err error) {
+	var want *span
+	if header := q.header.Get(headerCopySource + "-Range"); header != "" {
+		text, ok := strings.CutPrefix(header, "bytes=")
+		from, to, _ := strings.Cut(text, "-")
+		first, badFirst := strconv.ParseUint(from, 10, 62)
+		last, badLast := strconv.ParseUint(to, 10, 62)
+		if !ok || badFirst != nil || badLast != nil || first > last {
+			return invalidArgument("x-amz-copy-source-range must be bytes=FIRST-LAST.")
+		}
+		want = &span{int64(first), int64(last - first + 1)}
+	}
+	src, err := q.openSource(want)
+	if err != nil {
+		return err
+	}
+	defer func() { src.close(err) }()
+	if src.size > maxUpload {
+		return errTooLarge
+	}
+	part, err := q.storePart(newPayload(src, src.size, maxUpload))
+	if err != nil {
+		return err
+	}
+	return q.replyCopied("CopyPartResult", part)
+}

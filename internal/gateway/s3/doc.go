@@ -1,0 +1,23 @@
+// Package s3 serves file systems over Amazon's S3 protocol.
+//
+// A bucket is a file system and a key is a path. An object's ETag, metadata and tags are in its
+// inode's label (label.go). Directories come and go with the objects below them; one that was
+// made on purpose is the key that ends in a slash. Unfinished multipart uploads are
+// directories below .s3-uploads, with a file for each part.
+//
+// # The path of a request
+//
+// Any server checks the signature and the permission. If another is the bucket's primary, it
+// forwards the request as it came, and the primary checks both again. A request is retried through a
+// takeover while it has certainly changed nothing and its body can be read again.
+//
+// # Invariants
+//
+//	OB1  An upload is a file without a name until its length, signatures and checksums are
+//	     verified. Its conditions are checked in the step that gives it the name.
+//	OB2  No answer shows a change of objects that is not durable.
+//	OB3  An ETag without a dash is the MD5 of the content. Different contents have different ETags.
+//	OB4  A listing is in the byte order of whole keys, and has every key that exists throughout.
+//	OB5  A request for anything that is not implemented is refused before it changes anything.
+//	OB6  Symbolic links are never followed, so a key that is limited to a prefix stays below it.
+package s3

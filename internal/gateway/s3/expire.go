@@ -1,0 +1,75 @@
+package s3
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+// Expire deletes the objects and aborts the uploads of a bucket that are due at a time. It does nothing
+// if another server is the bucket's primary.
+func (g *Gateway) Expire(ctx context.Context, name string, now time.Time) (err error) {
+	b, err := g.Backend.Find(ctx, name)
+	if err != nil {
+		return err
+	}
+	visit, err := g.Backend.Open(ctx, nil, b, true)
+	if err != nil {
+		return err
+	}
+	defer func() { visit.Leave(transient(err)) }()
+	if visit.Primary != nil {
+		return nil
+	}
+	s := store{visit.Files}
+	err = s.eachUpload(func(id string, upload object) error {
+		due := b.Rules.abandonment(upload)
+		if upload.Label == "" { // A crash has interrupted its removal, unless it is being created.
+			due = time.Unix(0, upload.Ctime).Add(time.Hour)
+		}
+		if now.Before(due) || !upload.IsDir() {
+			return ctx.Err()
+		}
+		return s.discardUpload(id)
+	})
+	if slices.ContainsFunc(b.Rules.Lifecycle, func(r lifecycleRule) bool { return r.Expiration != nil }) {
+		err = errors.Join(err, g.expireObjects(ctx, s, b, now))
+	}
+	return cmp.Or(err, s.SyncObjects())
+}
+
+func (g *Gateway) expireObjects(ctx context.Context, s store, b Bucket, now time.Time) error {
+	due := func(key string, o object) bool {
+		at, id := b.Rules.expiry(key, o)
+		return id != "" && !now.Before(at)
+	}
+	w := &walker{store: s, ctx: ctx, visit: func(key string, found *fs.Object) error {
+		if o, err := newObject(*found); err != nil || !isKey(found) || o.IsDir() && o.Label == "" || !due(key, o) {
+			return nil
+		}
+		current, err := g.Backend.Find(ctx, b.Name) // The rules may be withdrawn during a long pass.
+		if err != nil || current.ID != b.ID {
+			return cmp.Or(err, errStop)
+		}
+		b = current
+		p, err := parseKey(key)
+		if err != nil {
+			return nil
+		}
+		err = s.remove(p, func(o object) error {
+			if !due(key, o) { // It was replaced meanwhile.
+				return errPrecondition
+			}
+			return nil
+		})
+		if err == errPrecondition || errors.Is(err, fs.ErrPerm) { // An immutable file does not hold up the others.
+			return nil
+		}
+		return err
+	}}
+	return w.run()
+}

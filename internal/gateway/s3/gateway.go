@@ -1,0 +1,184 @@
+package s3
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/retry"
+)
+
+const (
+	// takeoverWait is how long a request is retried, and takeoverRetry the pause between tries.
+	takeoverWait  = 30 * time.Second
+	takeoverRetry = 100 * time.Millisecond
+	// idle is how long a client may take to send or take the next bytes.
+	idle = time.Minute
+)
+
+// Key is a valid access key.
+type Key struct {
+	ID, Secret string
+	User       string
+	Admin      bool
+	ReadOnly   bool
+	// Bucket and Prefix, unless empty, limit the key to some objects.
+	Bucket, Prefix string
+}
+
+// Bucket is a bucket's record.
+type Bucket struct {
+	Name    string
+	Version string // Version is empty for the working state.
+	ID      atoll.MediumID
+	Owner   string
+	Created time.Time
+	Rules   *Rules // Rules is shared, and must not be changed.
+}
+
+// Visit is the use of a bucket by one request. It has either Files or Primary.
+type Visit struct {
+	// Files is a client without the option Hold, which other requests may share.
+	Files *fs.Client
+	// Primary sends a request to ServePeer at the bucket's primary.
+	Primary http.RoundTripper
+	// Leave ends the visit. stale says that the bucket may be elsewhere by now.
+	Leave func(stale bool)
+	// Delete removes the bucket if check, which runs while no other request does, returns nil. Files is
+	// unusable afterwards.
+	Delete func(ctx context.Context, check func() error) error
+}
+
+// Backend has the keys and buckets. Its errors have the kinds of package atoll.
+type Backend interface {
+	// Key returns ErrNotExist for a key that is unknown, revoked or expired.
+	Key(ctx context.Context, id string) (*Key, error)
+	// May reports whether a key's user may use what belongs to an owner.
+	May(key *Key, owner string) bool
+	// Buckets lists those that a key's user may use, ordered by name.
+	Buckets(ctx context.Context, key *Key) ([]Bucket, error)
+	// Find returns a bucket's record, whoever asks.
+	Find(ctx context.Context, name string) (Bucket, error)
+	// Create makes a bucket for a key's user. It returns ErrExist if the name is taken.
+	Create(ctx context.Context, key *Key, name string) error
+	// Configure changes a bucket's rules. When it returns, every server follows the new ones.
+	Configure(ctx context.Context, b Bucket, change func(*Rules)) error
+	// Open opens a bucket for a key's user, or for its owner if key is nil. ErrUnavailable asks for a retry.
+	Open(ctx context.Context, key *Key, b Bucket, write bool) (Visit, error)
+}
+
+// Options configure a Gateway.
+type Options struct {
+	Backend Backend
+	// Domains are those whose subdomains name buckets, besides localhost.
+	Domains []string
+	// Memory is for the buffers of requests.
+	Memory *budget.Share
+	Log    *slog.Logger
+}
+
+// Gateway answers S3 requests.
+type Gateway struct {
+	Options
+	metrics *metrics
+}
+
+// New returns a gateway. It holds nothing between requests.
+func New(o Options) *Gateway { return &Gateway{Options: o, metrics: newMetrics()} }
+
+// ServeHTTP answers a client.
+func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	for _, name := range []string{headerBucket, headerKey} {
+		r.Header.Del(name)
+	}
+	q := g.newRequest(w, r, false)
+	defer g.metrics.count(q)
+	q.serve()
+}
+
+// ServePeer answers another server of the cluster.
+func (g *Gateway) ServePeer(w http.ResponseWriter, r *http.Request) { g.newRequest(w, r, true).serve() }
+
+func (q *request) serve() {
+	defer q.claim.Release()
+	err := q.prepare()
+	if err == nil {
+		err = q.tryThroughTakeover()
+	}
+	if err != nil {
+		q.fail(err)
+	}
+}
+
+// tryThroughTakeover runs the operation, again if the primary has changed and that is safe.
+func (q *request) tryThroughTakeover() error {
+	for pause := time.Duration(0); ; pause = takeoverRetry {
+		err := q.try()
+		if !q.body.rewind() || q.committed || q.status != 0 || !transient(err) {
+			return err
+		}
+		if q.peer {
+			return errMisdirected
+		}
+		if time.Since(q.begun) > takeoverWait || retry.Sleep(q.ctx, pause) != nil {
+			return err
+		}
+	}
+}
+
+// transient reports whether an error may be over once a bucket has a new primary.
+func transient(err error) bool {
+	return errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrUnreachable) ||
+		errors.Is(err, atoll.ErrFenced) || errors.Is(err, atoll.ErrClosed)
+}
+
+// try authorizes the request and runs its operation once.
+func (q *request) try() (err error) {
+	if q.op.scope != serviceScope {
+		if q.bucket, err = q.findBucket(q.bucketName); err != nil {
+			return err
+		}
+		q.allowOrigin()
+	}
+	if err := q.authorize(); err != nil {
+		return err
+	}
+	if !q.op.opens && (q.bucket.Version == "" || q.op.scope == openScope) { // Only opening tells whether a version exists.
+		return q.op.do(q)
+	}
+	if err := q.body.readAheadIfSmall(); err != nil {
+		return err
+	}
+	if q.visit, err = q.open(q.bucket, q.op.writes); err != nil {
+		return err
+	}
+	defer func() { q.visit.Leave(transient(err)) }()
+	if q.visit.Primary != nil {
+		return q.forward()
+	}
+	q.store = store{q.visit.Files}
+	err = q.op.do(q)
+	if refusal := (*apiError)(nil); errors.As(err, &refusal) && q.op.name != "DeleteBucket" {
+		if err := q.store.SyncObjects(); err != nil { // The refusal may rest on another request's change (OB2).
+			return err
+		}
+	}
+	return err
+}
+
+func (q *request) open(b Bucket, write bool) (Visit, error) {
+	key := q.key
+	if key != nil && !q.Backend.May(key, b.Owner) { // The bucket's policy has allowed the request.
+		key = nil
+	}
+	visit, err := q.Backend.Open(q.ctx, key, b, write)
+	if errors.Is(err, atoll.ErrNotExist) {
+		err = errNoSuchBucket
+	}
+	return visit, err
+}

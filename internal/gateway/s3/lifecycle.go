@@ -1,0 +1,169 @@
+package s3
+
+import (
+	"cmp"
+	"crypto/rand"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	day = 24 * time.Hour
+	// abandonAfter is the age at which an upload is aborted unless a rule says otherwise.
+	abandonAfter = 7 * day
+	maxDays      = 100 * 365
+	maxRuleID    = 255
+)
+
+type lifecycleConfiguration struct {
+	Rules []lifecycleRule `xml:"Rule"`
+}
+
+type lifecycleRule struct {
+	ID         string      `json:"id"`
+	Prefix     *string     `json:"prefix,omitempty"` // This is the older form of a filter.
+	Filter     *filter     `json:"filter,omitempty"`
+	Status     string      `json:"status"`
+	Expiration *expiration `json:"expiration,omitempty"`
+	Abort      *abort      `xml:"AbortIncompleteMultipartUpload" json:"abort,omitempty"`
+	Other      unknown     `xml:",any" json:"-"`
+}
+
+type filter struct {
+	Prefix  *string `json:"prefix,omitempty"`
+	Tags    []pair  `xml:"Tag" json:"tags,omitempty"`
+	Larger  *int64  `xml:"ObjectSizeGreaterThan" json:"larger,omitempty"`
+	Smaller *int64  `xml:"ObjectSizeLessThan" json:"smaller,omitempty"`
+	And     *filter `json:"and,omitempty"`
+	Other   unknown `xml:",any" json:"-"`
+}
+
+type expiration struct {
+	Days  *int       `json:"days,omitempty"`
+	Date  *time.Time `json:"date,omitempty"`
+	Other unknown    `xml:",any" json:"-"`
+}
+
+type abort struct {
+	Days int `xml:"DaysAfterInitiation" json:"days"`
+}
+
+func (r *lifecycleRule) check() error {
+	const where = "a lifecycle rule"
+	if err := r.Other.refuse(where); err != nil {
+		return err
+	}
+	for f, depth := r.Filter, 0; f != nil; f, depth = f.And, depth+1 {
+		if err := f.Other.refuse(where); err != nil {
+			return err
+		}
+		if depth > 1 || r.Abort != nil && (len(f.Tags) > 0 || f.Larger != nil || f.Smaller != nil) {
+			return invalidRequest("And cannot be nested, and a rule for uploads can filter only by prefix.")
+		}
+	}
+	e := cmp.Or(r.Expiration, &expiration{})
+	switch {
+	case len(e.Other) > 0:
+		return e.Other.refuse(where)
+	case r.Status != "Enabled" && r.Status != "Disabled", r.Expiration != nil && (e.Days == nil) == (e.Date == nil):
+		return errMalformedXML
+	case len(r.ID) > maxRuleID:
+		return invalidArgument("A rule's ID can have at most %d bytes.", maxRuleID)
+	case r.Expiration == nil && r.Abort == nil:
+		return invalidRequest("A rule needs Expiration or AbortIncompleteMultipartUpload.")
+	case e.Days != nil && (*e.Days < 1 || *e.Days > maxDays), r.Abort != nil && (r.Abort.Days < 1 || r.Abort.Days > maxDays):
+		return invalidArgument("The number of days must be from 1 to %d.", maxDays)
+	case e.Date != nil && !e.Date.Equal(e.Date.Truncate(day)):
+		return invalidArgument("The date must be at midnight UTC.")
+	}
+	return nil
+}
+
+// covers reports whether an enabled rule applies to an object.
+func (r *lifecycleRule) covers(key string, o object) bool {
+	hasPrefix := func(prefix *string) bool { return prefix == nil || strings.HasPrefix(key, *prefix) }
+	ok := r.Status == "Enabled" && hasPrefix(r.Prefix)
+	for f := r.Filter; ok && f != nil; f = f.And {
+		ok = hasPrefix(f.Prefix) && (f.Larger == nil || o.Size > *f.Larger) && (f.Smaller == nil || o.Size < *f.Smaller) &&
+			!slices.ContainsFunc(f.Tags, func(t pair) bool { return !slices.Contains(o.tags, t) })
+	}
+	return ok
+}
+
+// afterDays returns the first midnight UTC at which something is at least so many days old.
+func afterDays(nanoseconds int64, days int) time.Time {
+	return time.Unix(0, nanoseconds).Add(time.Duration(days+1) * day).Truncate(day)
+}
+
+// expiry returns when an object expires and by which rule, or "" if it never does. A file that was copied
+// in with an old time of modification counts from its creation.
+func (r *Rules) expiry(key string, o object) (at time.Time, id string) {
+	for _, rule := range r.Lifecycle {
+		if e := rule.Expiration; e != nil && rule.covers(key, o) {
+			t := e.Date
+			if t == nil {
+				t = new(afterDays(max(o.Mtime, o.Btime), *e.Days))
+			}
+			if id == "" || t.Before(at) {
+				at, id = *t, rule.ID
+			}
+		}
+	}
+	return at, id
+}
+
+// abandonment returns when an unfinished upload is aborted.
+func (r *Rules) abandonment(upload object) (at time.Time) {
+	for _, rule := range r.Lifecycle {
+		if rule.Abort != nil && rule.covers(upload.upload, upload) {
+			if t := afterDays(upload.Btime, rule.Abort.Days); at.IsZero() || t.Before(at) {
+				at = t
+			}
+		}
+	}
+	if at.IsZero() {
+		return time.Unix(0, upload.Btime).Add(abandonAfter)
+	}
+	return at
+}
+
+// HasLifecycle reports whether there are rules for Gateway.Expire.
+func (r *Rules) HasLifecycle() bool { return len(r.Lifecycle) > 0 }
+
+func (q *request) announceExpiry(o object) {
+	if at, id := q.bucket.Rules.expiry(q.objectKey, o); id != "" && q.bucket.Version == "" {
+		q.w.Header().Set("X-Amz-Expiration", fmt.Sprintf(`expiry-date="%s", rule-id="%s"`, at.UTC().Format(http.TimeFormat), escape(id, true)))
+	}
+}
+
+func (q *request) putLifecycle() error {
+	var c lifecycleConfiguration
+	if err := q.readXML(&c, maxRulesBody); err != nil {
+		return err
+	}
+	if len(c.Rules) == 0 {
+		return errMalformedXML
+	}
+	ids := map[string]bool{}
+	for i := range c.Rules {
+		rule := &c.Rules[i]
+		if err := rule.check(); err != nil {
+			return err
+		}
+		if rule.ID = cmp.Or(rule.ID, rand.Text()); ids[rule.ID] {
+			return invalidArgument("Two rules have the ID %q.", rule.ID)
+		}
+		ids[rule.ID] = true
+	}
+	return q.configure(http.StatusOK, func(r *Rules) { r.Lifecycle = c.Rules })
+}
+
+func (q *request) getLifecycle() error {
+	if !q.bucket.Rules.HasLifecycle() {
+		return refuse(404, "NoSuchLifecycleConfiguration", "The bucket has no lifecycle rules.")
+	}
+	return q.replyEncoded("LifecycleConfiguration", lifecycleConfiguration{q.bucket.Rules.Lifecycle})
+}

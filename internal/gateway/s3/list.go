@@ -1,0 +1,195 @@
+package s3
+
+import (
+	"context"
+	"encoding/base64"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+const (
+	maxPage = 1000
+	// entryMemory is about what one entry of a page takes, together with its XML.
+	entryMemory = 1 << 10
+	// nullVersion is the only version that an object has.
+	nullVersion = "null"
+)
+
+// listing asks for one page.
+type listing struct {
+	prefix, delimiter string
+	after             string
+	limit             int
+	encode            func(string) string
+}
+
+// commonPrefix returns the group that a key is rolled up into, or "".
+func (l listing) commonPrefix(key string) string {
+	if i := strings.Index(key[len(l.prefix):], l.delimiter); i >= 0 && l.delimiter != "" {
+		return key[:len(l.prefix)+i+len(l.delimiter)]
+	}
+	return ""
+}
+
+// listed is what a page shows of an object.
+type listed struct {
+	key, etag   string
+	size, mtime int64
+}
+
+type page struct {
+	objects   []listed
+	prefixes  []string
+	last      string
+	truncated bool
+}
+
+// list returns a page of objects and common prefixes.
+func (s store) list(ctx context.Context, l listing) (p page, err error) {
+	if l.limit == 0 {
+		return p, nil
+	}
+	w := &walker{store: s, ctx: ctx, prefix: l.prefix, from: l.after + "\x00"}
+	w.visit = func(key string, found *fs.Object) error {
+		if !isKey(found) {
+			return nil
+		}
+		group := l.commonPrefix(key)
+		if group != "" && group <= l.after {
+			return w.skip(group)
+		}
+		if p.truncated = len(p.objects)+len(p.prefixes) == l.limit; p.truncated {
+			return errStop
+		}
+		if group != "" {
+			p.prefixes, p.last = append(p.prefixes, group), group
+			return w.skip(group)
+		}
+		o, err := newObject(*found)
+		p.objects, p.last = append(p.objects, listed{key, o.quotedETag(), o.Size, o.Mtime}), key
+		return err
+	}
+	if err := w.run(); err != nil {
+		return p, err
+	}
+	return p, s.SyncObjects()
+}
+
+// parseListing reads the parameters that all listings of keys share.
+func (q *request) parseListing(marker, limit string) (l listing, err error) {
+	l = listing{prefix: q.query.Get("prefix"), delimiter: q.query.Get("delimiter"), after: q.query.Get(marker)}
+	switch q.query.Get("encoding-type") {
+	case "":
+		l.encode = func(s string) string { return s }
+	case "url":
+		l.encode = func(s string) string { return escape(s, true) }
+	default:
+		return l, invalidArgument("encoding-type must be url.")
+	}
+	if l.limit, err = q.number(limit, maxPage, maxPage); err != nil {
+		return l, err
+	}
+	return l, q.reserve(int64(l.limit) * entryMemory)
+}
+
+// replyPage answers with a page. head adds the elements that differ between the listings, and entry those of an object.
+func (q *request) replyPage(root, element string, l listing, head func(*document, page), entry func(*document)) error {
+	p, err := q.store.list(q.ctx, l)
+	if err != nil {
+		return err
+	}
+	defer q.claim.WatchStall(q.interruptWrite)()
+	return q.reply(root, func(d *document) {
+		d.Grow(256 * len(p.objects))
+		d.text("Name", q.bucketName)
+		head(d, p)
+		d.number("MaxKeys", int64(l.limit))
+		d.optional("Delimiter", l.encode(l.delimiter))
+		d.optional("EncodingType", q.query.Get("encoding-type"))
+		d.flag("IsTruncated", p.truncated)
+		for _, o := range p.objects {
+			d.element(element, func() {
+				d.text("Key", l.encode(o.key))
+				d.time("LastModified", unixTime(o.mtime))
+				d.text("ETag", o.etag)
+				d.number("Size", o.size)
+				d.text("StorageClass", "STANDARD")
+				entry(d)
+			})
+		}
+		writePrefixes(d, l, p.prefixes)
+	})
+}
+
+func writePrefixes(d *document, l listing, prefixes []string) {
+	for _, prefix := range prefixes {
+		d.element("CommonPrefixes", func() { d.text("Prefix", l.encode(prefix)) })
+	}
+}
+
+func (q *request) listObjects() error {
+	if q.query.Get("list-type") == "2" {
+		return q.listObjectsV2()
+	}
+	l, err := q.parseListing("marker", "max-keys")
+	if err != nil {
+		return err
+	}
+	return q.replyPage("ListBucketResult", "Contents", l, func(d *document, p page) {
+		d.text("Prefix", l.prefix) // The SDKs do not decode this element of the first listing.
+		if d.text("Marker", l.encode(l.after)); p.truncated {
+			d.text("NextMarker", l.encode(p.last))
+		}
+	}, func(d *document) { d.user("Owner", q.bucket.Owner) })
+}
+
+func (q *request) listObjectsV2() error {
+	l, err := q.parseListing("start-after", "max-keys")
+	if err != nil {
+		return err
+	}
+	if token := q.query.Get("continuation-token"); token != "" {
+		after, err := base64.RawURLEncoding.DecodeString(token)
+		if err != nil {
+			return invalidArgument("The continuation token is not one of this server's.")
+		}
+		l.after = string(after)
+	}
+	owners := q.query.Get("fetch-owner") == "true"
+	return q.replyPage("ListBucketResult", "Contents", l, func(d *document, p page) {
+		d.text("Prefix", l.encode(l.prefix))
+		d.optional("StartAfter", l.encode(q.query.Get("start-after")))
+		if q.query.Has("continuation-token") {
+			d.text("ContinuationToken", q.query.Get("continuation-token"))
+		}
+		if p.truncated {
+			d.text("NextContinuationToken", base64.RawURLEncoding.EncodeToString([]byte(p.last)))
+		}
+		d.number("KeyCount", int64(len(p.objects)+len(p.prefixes)))
+	}, func(d *document) {
+		if owners {
+			d.user("Owner", q.bucket.Owner)
+		}
+	})
+}
+
+// listVersions answers as for a bucket that never had versioning. Tools that empty a bucket list it this way.
+func (q *request) listVersions() error {
+	l, err := q.parseListing("key-marker", "max-keys")
+	if err != nil {
+		return err
+	}
+	return q.replyPage("ListVersionsResult", "Version", l, func(d *document, p page) {
+		d.text("Prefix", l.encode(l.prefix))
+		d.text("KeyMarker", l.encode(l.after))
+		if d.text("VersionIdMarker", q.query.Get("version-id-marker")); p.truncated {
+			d.text("NextKeyMarker", l.encode(p.last))
+			d.text("NextVersionIdMarker", nullVersion)
+		}
+	}, func(d *document) {
+		d.text("VersionId", nullVersion)
+		d.flag("IsLatest", true)
+		d.user("Owner", q.bucket.Owner)
+	})
+}

@@ -1,0 +1,160 @@
+package s3
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// maxPolicy is the size of the largest bucket policy.
+const maxPolicy = 20 << 10
+
+// grant lets anyone read the objects with a prefix, or list them.
+type grant struct {
+	Prefix string `json:"prefix"`
+	Exact  bool   `json:"exact,omitempty"` // Only this very key, or this very prefix of a listing, is meant.
+	List   bool   `json:"list,omitempty"`
+}
+
+// oneOrMore is a JSON array that may be written as its only element.
+type oneOrMore[T any] []T
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (list *oneOrMore[T]) UnmarshalJSON(text []byte) error {
+	if !bytes.HasPrefix(text, []byte("[")) {
+		text = slices.Concat([]byte("["), text, []byte("]"))
+	}
+	return decodeStrictly(text, (*[]T)(list))
+}
+
+func decodeStrictly(text []byte, v any) error {
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.DisallowUnknownFields()
+	return d.Decode(v)
+}
+
+type statement struct {
+	Sid, Effect                          string
+	Principal                            json.RawMessage
+	Action, Resource                     oneOrMore[string]
+	Condition                            map[string]map[string]json.RawMessage
+	NotPrincipal, NotAction, NotResource json.RawMessage
+}
+
+func malformedPolicy(why string) error { return refuse(400, "MalformedPolicy", "%s", why) }
+
+// parsePolicy returns what a bucket policy allows anyone. It refuses every other policy, since ignoring a part could allow too much.
+func parsePolicy(text []byte, bucket string) (grants []grant, err error) {
+	var policy struct {
+		Version, ID string
+		Statement   oneOrMore[statement]
+	}
+	if !json.Valid(text) || decodeStrictly(text, &policy) != nil || len(policy.Statement) == 0 {
+		return nil, malformedPolicy("The policy is not JSON with at least one statement.")
+	}
+	for _, s := range policy.Statement {
+		switch {
+		case s.Effect != "Allow" || !isEveryone(s.Principal) || s.NotPrincipal != nil || s.NotAction != nil || s.NotResource != nil:
+			return nil, notImplemented(`policies other than those that allow the principal "*" to read`)
+		case len(s.Action) == 0 || len(s.Resource) == 0:
+			return nil, malformedPolicy("A statement needs an action and a resource.")
+		}
+		for _, action := range s.Action {
+			for _, resource := range s.Resource {
+				more, err := s.grants(strings.ToLower(action), resource, bucket)
+				if err != nil {
+					return nil, err
+				}
+				for _, g := range more {
+					if !slices.Contains(grants, g) {
+						grants = append(grants, g)
+					}
+				}
+			}
+		}
+	}
+	return grants, nil
+}
+
+func isEveryone(principal json.RawMessage) bool {
+	var named struct{ AWS oneOrMore[string] }
+	return string(principal) == `"*"` || decodeStrictly(principal, &named) == nil && slices.Equal(named.AWS, []string{"*"})
+}
+
+// grants returns what a statement allows for one of its actions and one of its resources.
+func (s statement) grants(action, resource, bucket string) ([]grant, error) {
+	name, pattern, onObjects := strings.Cut(resource, "/")
+	switch {
+	case name != "arn:aws:s3:::"+bucket:
+		return nil, malformedPolicy("A resource must be this bucket, or keys in it.")
+	case action == "s3:getbucketlocation": // Every grant includes it.
+		return nil, nil
+	case action != "s3:getobject" && action != "s3:listbucket":
+		return nil, notImplemented("the action %.40q in policies, only s3:GetObject and s3:ListBucket", action)
+	case action == "s3:getobject" && onObjects && len(s.Condition) == 0:
+		g, err := parsePattern(pattern)
+		return []grant{g}, err
+	case action == "s3:getobject" && onObjects:
+		return nil, notImplemented("conditions on s3:GetObject")
+	case action == "s3:getobject" || onObjects: // The action does not apply to this resource.
+		return nil, nil
+	case len(s.Condition) == 0:
+		return []grant{{List: true}}, nil
+	}
+	return s.listGrants()
+}
+
+// listGrants reads a condition on the prefix of a listing.
+func (s statement) listGrants() (grants []grant, err error) {
+	for operator, keys := range s.Condition {
+		var prefixes oneOrMore[string]
+		if len(s.Condition) > 1 || len(keys) != 1 || operator != "StringEquals" && operator != "StringLike" || json.Unmarshal(keys["s3:prefix"], &prefixes) != nil {
+			return nil, notImplemented("conditions other than one StringEquals or StringLike on s3:prefix")
+		}
+		for _, prefix := range prefixes {
+			g := grant{Prefix: prefix, Exact: true}
+			if operator == "StringLike" {
+				if g, err = parsePattern(prefix); err != nil {
+					return nil, err
+				}
+			}
+			g.List = true
+			grants = append(grants, g)
+		}
+	}
+	return grants, nil
+}
+
+func parsePattern(pattern string) (grant, error) {
+	prefix, wild := strings.CutSuffix(pattern, "*")
+	if strings.ContainsAny(prefix, "*?") || strings.Contains(prefix, "${") {
+		return grant{}, notImplemented("variables in policies, or wildcards other than a final *")
+	}
+	return grant{Prefix: prefix, Exact: !wild}, nil
+}
+
+func (q *request) putPolicy() error {
+	text, err := q.readAll(maxPolicy)
+	if err != nil {
+		return err
+	}
+	grants, err := parsePolicy(text, q.bucket.Name)
+	if err != nil {
+		return err
+	}
+	return q.configure(http.StatusNoContent, func(r *Rules) { r.Policy, r.Public = string(text), grants })
+}
+
+func (q *request) getPolicy() error {
+	text := q.bucket.Rules.Policy
+	if text == "" {
+		return refuse(404, "NoSuchBucketPolicy", "The bucket has no policy.")
+	}
+	q.w.Header().Set("Content-Type", "application/json")
+	q.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
+	q.begin(http.StatusOK)
+	return q.write([]byte(text))
+}

@@ -1,0 +1,340 @@
+package fs
+
+import (
+	"cmp"
+	"context"
+	"time"
+)
+
+// An object is a file or directory of a bucket together with its label, which the S3 gateway defines. The
+// calls that change objects do not wait for the disks: SyncObjects does.
+
+// MaxLabel is the longest label in bytes.
+const MaxLabel = 8 << 10
+
+// Object is one state of an inode.
+type Object struct {
+	Attr
+	// Stamp changes with a file's data, in a bucket. It is 0 if they have not changed there.
+	Stamp uint64
+	Label string
+	// Implicit says that a directory exists only for the objects below it. Entries counts a directory's names.
+	Implicit bool
+	Entries  int64
+}
+
+// IsRegular reports whether the inode is a regular file.
+func (a *Attr) IsRegular() bool { return a.Mode&typeMask == modeReg }
+
+// object describes a locked inode.
+func (in *inode) object() Object {
+	return Object{Attr: in.attr(), Stamp: in.rec.stamp, Label: in.rec.label, Implicit: in.rec.implicit, Entries: in.rec.entries}
+}
+
+// Object returns the present state of an inode.
+func (c *Client) Object(ino uint64) (Object, error) {
+	if err := c.f.enter(); err != nil {
+		return Object{}, err
+	}
+	defer c.f.exit()
+	in, err := c.f.get(ino)
+	if err != nil {
+		return Object{}, err
+	}
+	in.mu.Lock()
+	o := in.object()
+	c.f.release(in)
+	return o, c.f.index.confirm(nil)
+}
+
+// FindObject returns what a name means, and holds it until Forget. It first waits until the object's name and label are
+// durable, so that a crash cannot take back what a reader has seen.
+func (c *Client) FindObject(parent uint64, name string) (Object, error) {
+	defer c.f.did(opLookup, time.Now())
+	f := c.f
+	if err := f.enter(); err != nil {
+		return Object{}, err
+	}
+	defer f.exit()
+	dir, in, _, err := f.lockEntry(parent, name)
+	if err != nil {
+		return Object{}, err
+	}
+	if in.published == 0 {
+		in.published = f.index.done.Load()
+	}
+	o, durable := in.object(), f.index.synced.Load() >= in.published
+	c.Hold(o.Ino)
+	f.release(in)
+	f.release(dir)
+	if err = f.index.confirm(nil); err == nil && !durable {
+		err = c.SyncObjects()
+	}
+	if err != nil {
+		c.Forget(o.Ino, 1)
+	}
+	return o, err
+}
+
+// SyncObjects makes all changes of names and labels so far durable. It needs no free space if there were none.
+func (c *Client) SyncObjects() error {
+	if !c.f.index.Prepared() {
+		return c.f.index.confirm(nil)
+	}
+	return c.f.syncNames()
+}
+
+// MakeImplicit makes a directory that Prune may remove.
+func (c *Client) MakeImplicit(parent uint64, name string, m Make) (Attr, error) {
+	if err := c.f.BecomeBucket(); err != nil {
+		return Attr{}, err
+	}
+	m.Mode, m.implicit = m.Mode|modeDir, true
+	return c.Make(parent, name, m)
+}
+
+// Prune removes a directory if it is implicit and empty, in one step. Otherwise it returns ErrNotEmpty.
+func (c *Client) Prune(parent uint64, name string) error {
+	return c.remove(parent, name, true, func(in *inode) error {
+		if !in.rec.implicit {
+			return ErrNotEmpty
+		}
+		return nil
+	})
+}
+
+// Target is a name that is to change.
+type Target struct {
+	Dir  uint64
+	Name string
+	// Allow, unless nil, may refuse the change. It gets what the name means, or nil, while nothing else can change
+	// that. It may be called more than once, and must not call the file system.
+	Allow func(old *Object) error
+	// SkipTrash deletes the old file even if the file system keeps what is removed.
+	SkipTrash bool
+}
+
+// allow asks about a locked inode, which may be nil.
+func (t Target) allow(in *inode) error {
+	switch {
+	case t.Allow == nil:
+		return nil
+	case in == nil:
+		return t.Allow(nil)
+	}
+	o := in.object()
+	return t.Allow(&o)
+}
+
+// buryTarget is bury, unless the change is bound to be refused.
+func (c *Client) buryTarget(t Target) error {
+	if t.SkipTrash || c.Trash() == 0 {
+		return nil
+	}
+	old, err := c.FindObject(t.Dir, t.Name)
+	if err != nil {
+		return failure(err)
+	}
+	c.Forget(old.Ino, 1)
+	if t.Allow != nil && t.Allow(&old) != nil {
+		return nil
+	}
+	return c.f.bury(t.Dir, t.Name)
+}
+
+// RemoveObject is Unlink with a condition.
+func (c *Client) RemoveObject(t Target) error {
+	if err := c.buryTarget(t); err != nil {
+		return err
+	}
+	return c.remove(t.Dir, t.Name, false, t.allow)
+}
+
+// Publish gives a file from Temp its label and its name, in place of any other file. Data, label and name
+// appear together, also after a crash. It returns ErrNotExist or ErrStale if the directory was removed.
+func (c *Client) Publish(ctx context.Context, ino uint64, label string, t Target) (Object, error) {
+	defer c.f.did(opMake, time.Now())
+	defer c.settle()
+	f := c.f
+	if len(label) > MaxLabel {
+		return Object{}, ErrAttrTooBig
+	}
+	if err := cmp.Or(checkName(t.Name), f.BecomeBucket()); err != nil {
+		return Object{}, err
+	}
+	if err := c.admitName(len(label)); err != nil {
+		return Object{}, err
+	}
+	if err := c.buryTarget(t); err != nil {
+		return Object{}, err
+	}
+	c.revokeLeases(c.entryKeys(t.Dir, t.Name, true)...)
+	if err := c.begin(); err != nil {
+		return Object{}, err
+	}
+	defer c.end()
+	in, err := f.get(ino)
+	if err != nil {
+		return Object{}, err
+	}
+	defer f.put(in)
+	if err := f.affordName(in, t.Dir); err != nil {
+		return Object{}, err
+	}
+	if err := in.token(ctx); err != nil {
+		return Object{}, err
+	}
+	defer func() { <-in.flushing }()
+	in.mu.Lock()
+	in.synced = true
+	inline := f.small(in)
+	in.mu.Unlock()
+	if !inline {
+		if err := f.writeOut(ctx, []*inode{in}); err != nil {
+			return Object{}, err
+		}
+	}
+	o, change, err := f.publish(in, label, t)
+	if err == nil {
+		c.tell(change)
+	}
+	return o, err
+}
+
+// publish is the step of Publish that takes the locks. The caller holds the token of in.
+func (f *FS) publish(in *inode, label string, t Target) (Object, Change, error) {
+	m := move{f: f, in: in, newName: t.Name}
+	in.pins.Add(1) // m.unlock gives back one pin of each inode.
+	defer m.unlock()
+	if err := m.lockTarget(t.Dir); err != nil {
+		return Object{}, Change{}, err
+	}
+	dir, old := m.to, m.victim
+	var err error
+	switch {
+	case dir.gone():
+		err = ErrNotExist
+	case !in.temp || !in.orphan:
+		err = ErrInvalid
+	case old == nil:
+		err = f.forbid(dir, Immutable)
+	case old.isDir():
+		err = ErrIsDir
+	default:
+		err = cmp.Or(f.forbid(dir, anyFlag), f.forbid(old, anyFlag))
+	}
+	if err == nil {
+		err = t.allow(old)
+	}
+	if err != nil {
+		return Object{}, Change{}, err
+	}
+	b, change := f.index.batch(), Change{Parent: dir.ino, Name: t.Name, Ino: dir.ino}
+	if old == nil {
+		dir.rec.entries++
+	} else {
+		b.note(f.unname(old, dir, b))
+		if change.Child = old.ino; old.gone() {
+			change.Gone = old.ino
+		}
+	}
+	if f.small(in) {
+		f.keepInline(in)
+	}
+	in.named(b)
+	f.enterName(b, dir, m.ve.cookie, t.Name, in)
+	in.rec.parent, in.rec.nlink, in.rec.label = dir.ino, 1, label
+	in.touch(true, true)
+	dir.touch(true, true)
+	in.put(b)
+	dir.put(b)
+	err = b.commit()
+	in.published = f.index.done.Load()
+	return in.object(), change, err
+}
+
+// lockTarget is lock for a file that has no name yet.
+func (m *move) lockTarget(parent uint64) (err error) {
+	f := m.f
+	find := func() (entry, error) {
+		e, err := f.find(m.to, m.newName)
+		if err == ErrNotExist {
+			return entry{cookie: e.cookie}, nil
+		}
+		return e, err
+	}
+	if m.to, err = f.dir(parent); err != nil {
+		return err
+	}
+	m.from = m.to
+	m.from.pins.Add(1)
+	for {
+		seen, err := find()
+		if err == nil && seen.ino != 0 {
+			m.victim, err = f.get(seen.ino)
+		}
+		m.to.mu.Unlock()
+		if err != nil {
+			return err
+		}
+		m.lockAll()
+		if m.ve, err = find(); err != nil || m.ve.ino == seen.ino {
+			return err
+		}
+		m.unlockAll()
+		if m.victim != nil {
+			f.put(m.victim)
+			m.victim = nil
+		}
+		m.to.mu.Lock()
+	}
+}
+
+// Relabel replaces an inode's label by what edit returns. edit runs while nothing else can change the inode, and must
+// not call the file system. A directory becomes implicit without a label, and stops being so with one. Unless grows
+// is set, the call needs no free space. It returns ErrStale for an inode without a name.
+func (c *Client) Relabel(ino uint64, grows bool, edit func(Object) (string, error)) error {
+	defer c.f.did(opXattr, time.Now())
+	defer c.settle()
+	f := c.f
+	err := f.BecomeBucket()
+	if err == nil && grows {
+		err = c.admitName(0)
+	}
+	if err == nil {
+		err = c.beginOn(ino)
+	}
+	if err != nil {
+		return err
+	}
+	defer c.end()
+	in, err := f.get(ino)
+	if err != nil {
+		return err
+	}
+	in.mu.Lock()
+	defer f.release(in)
+	if in.gone() {
+		return ErrStale
+	}
+	if err := f.forbid(in, anyFlag); err != nil {
+		return err
+	}
+	label, err := edit(in.object())
+	if err != nil {
+		return err
+	}
+	if len(label) > MaxLabel {
+		return ErrAttrTooBig
+	}
+	in.rec.label, in.rec.implicit = label, in.isDir() && label == ""
+	in.touch(false, true)
+	b := f.index.batch()
+	in.put(b)
+	if err := b.commit(); err != nil {
+		return err
+	}
+	in.published = f.index.done.Load()
+	c.tell(Change{Ino: ino})
+	return nil
+}
