@@ -130,6 +130,15 @@ func (r *repairer) inClass(set catalog.Copyset, stay []atoll.NodeID) (own []cata
 // returnToClass proposes to replace members that are not of their set's class, where the class has a
 // node with free space to offer.
 func (r *repairer) returnToClass() {
+	if len(r.st.Classes) == 0 {
+		return
+	}
+	coming := map[atoll.NodeID]int64{}
+	for _, set := range r.sets {
+		for _, m := range set.Moves {
+			coming[m.New] += r.toCopy(set, m.New)
+		}
+	}
 	for _, set := range r.sets {
 		if set.Class == "" || len(set.Moves) > 0 || r.left(set) < len(set.Nodes) || r.st.CountInClass(set.Nodes, set.Class) == len(set.Nodes) {
 			continue
@@ -139,13 +148,24 @@ func (r *repairer) returnToClass() {
 				continue
 			}
 			stay := others(set.Nodes, old)
-			own := slices.DeleteFunc(r.inClass(set, stay), func(n catalog.Node) bool { return !r.hasSpace(n, bytesOf(r.st.Nodes[old], set.ID)) })
+			own := slices.DeleteFunc(r.inClass(set, stay), func(n catalog.Node) bool { return !r.hasSpace(n, coming[n.ID]+r.toCopy(set, n.ID)) })
 			if len(own) > 0 {
-				r.startAmong(want{set, old, catalog.MoveClass, len(set.Nodes)}, stay, own)
+				if r.startAmong(want{set, old, catalog.MoveClass, len(set.Nodes)}, stay, own) {
+					to := r.out.Start[len(r.out.Start)-1].move.New
+					coming[to] += r.toCopy(set, to)
+				}
 				break
 			}
 		}
 	}
+}
+
+// toCopy returns how many bytes a node lacks to be a member of a set.
+func (r *repairer) toCopy(set catalog.Copyset, to atoll.NodeID) (bytes int64) {
+	for _, id := range set.Nodes {
+		bytes = max(bytes, bytesOf(r.st.Nodes[id], set.ID))
+	}
+	return max(bytes-bytesOf(r.st.Nodes[to], set.ID), 0)
 }
 
 // hasSpace reports whether a node stays below tightUse with so many more bytes.
@@ -191,6 +211,8 @@ func (h *judge) classNeed(p *placer, need catalog.ClassNeed) bool {
 	switch full := len(ofClass(up, need.Class)) > len(own); {
 	case full && need.Sealed:
 		problem = h.add(degraded, "class-full", "delete data, or "+add, "class %s is full: %s", need.Class, result)
+	case full && len(own) >= need.Nodes:
+		problem = h.add(degraded, "class-full", "delete data, or on another host or rack, "+add, "class %s has free space on too few hosts or racks: %s", need.Class, result)
 	case full:
 		problem = h.add(critical, "class-full", "delete data, give media another class, or "+add, "class %s is full: its media refuse new data", need.Class)
 	case len(own) < need.Nodes:

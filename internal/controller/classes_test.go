@@ -130,6 +130,7 @@ func TestPlacementByClass(t *testing.T) {
 // Whatever becomes of nodes, copysets leave their class only when it has no node to offer, are as far
 // apart as they can be, and return when the nodes do.
 func TestMovesByClass(t *testing.T) {
+	t.Run("cases", testChoiceByClass)
 	fallbacks := 0
 	for seed := range uint64(200) {
 		rng := rand.New(rand.NewPCG(seed, 3))
@@ -186,6 +187,74 @@ func TestMovesByClass(t *testing.T) {
 	}
 }
 
+// testChoiceByClass checks the choice of a new member where class, distance and free space disagree.
+// Nodes 1 to 5 are ssd and 6 to 8 hdd; copyset 1 is of class ssd.
+func testChoiceByClass(t *testing.T) {
+	edit := func(st *catalog.State, fn func(*catalog.Node), ids ...atoll.NodeID) {
+		for _, id := range ids {
+			change(st, id, fn)
+		}
+	}
+	full := func(n *catalog.Node) { n.Report.Full = true }
+	ssdSet := func(st *catalog.State, id atoll.CopysetID, bytes int64, nodes ...atoll.NodeID) {
+		st.Copysets[id] = catalog.Copyset{ID: id, Nodes: nodes, Class: "ssd"}
+		edit(st, func(n *catalog.Node) { n.Report.Sets = append(n.Report.Sets, catalog.SetBytes{ID: id, Bytes: bytes}) }, nodes...)
+	}
+	misplaced := func(st *catalog.State) { // Node 3 has space for two of these sets.
+		edit(st, full, 4, 5)
+		for id := range atoll.CopysetID(3) {
+			ssdSet(st, id+1, 150, 1, 2, 6+atoll.NodeID(id))
+		}
+	}
+	for name, c := range map[string]struct {
+		edit func(*catalog.State)
+		want string
+	}{
+		"the class comes before free space": {func(st *catalog.State) {
+			down(st, 3, time.Hour)
+			edit(st, full, 5)
+			edit(st, func(n *catalog.Node) { n.Report.Free = 200 }, 4)
+		}, "1 3>4 lost"},
+		"the class comes before more distance than the limits ask for": {func(st *catalog.State) {
+			st.Copies[4] = true
+			ssdSet(st, 1, 5, 1, 2, 3, 4)
+			for id, rack := range "aabcbccc" {
+				change(st, atoll.NodeID(id+1), func(n *catalog.Node) { n.Rack = string(rack) })
+			}
+			down(st, 4, time.Hour)
+		}, "1 4>5 lost"},
+		"another host comes before the class": {func(st *catalog.State) {
+			down(st, 3, time.Hour)
+			edit(st, func(n *catalog.Node) { n.Host = "h1" }, 4, 5)
+			edit(st, full, 7, 8)
+		}, "1 3>6 lost"},
+		"the class decides if all nodes are too near": {func(st *catalog.State) {
+			down(st, 3, time.Hour)
+			edit(st, full, 5, 7, 8)
+			edit(st, func(n *catalog.Node) { n.Host = "h1" }, 4, 6)
+			edit(st, func(n *catalog.Node) { n.Report.Free = 200 }, 4)
+		}, "1 3>4 lost"},
+		"the moves of one plan fit together": {misplaced, "1 6>3 class, 2 7>3 class"},
+		"moves under way count with what they have yet to copy": {func(st *catalog.State) {
+			misplaced(st)
+			s := st.Copysets[1]
+			s.Moves = []catalog.Move{{Old: 6, New: 3, Why: catalog.MoveClass}}
+			st.Copysets[1] = s
+			edit(st, func(n *catalog.Node) { n.Report.Free, n.Report.Sets = 400, []catalog.SetBytes{{ID: 1, Bytes: 100}} }, 3)
+		}, "2 7>3 class"},
+	} {
+		st := cluster(8)
+		edit(st, func(n *catalog.Node) { n.Label = "ssd" }, 1, 2, 3, 4, 5)
+		edit(st, func(n *catalog.Node) { n.Label = "hdd" }, 6, 7, 8)
+		needClass(st, "ssd")
+		st.Copysets[1] = catalog.Copyset{ID: 1, Nodes: []atoll.NodeID{1, 2, 3}, Class: "ssd"}
+		c.edit(st)
+		if got := show(planRepair(st, noon, 0)); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
 func TestProblemsOfClasses(t *testing.T) {
 	sealed := func(st *catalog.State) {
 		st.Classes = map[catalog.ClassNeed]bool{{Class: "ssd", Nodes: 3, Sealed: true}: true}
@@ -197,8 +266,12 @@ func TestProblemsOfClasses(t *testing.T) {
 				change(st, id, func(n *catalog.Node) { n.Report.Latency = time.Millisecond << (id / 4 * 5) })
 			}
 		},
-		"critical class-full: class ssd is full: its media refuse":    full,
-		"degraded class-full: class ssd is full: sealed data stays":   func(st *catalog.State) { sealed(st); full(st) },
+		"critical class-full: class ssd is full: its media refuse":  full,
+		"degraded class-full: class ssd is full: sealed data stays": func(st *catalog.State) { sealed(st); full(st) },
+		"degraded class-full: class ssd has free space on too few hosts or racks: some replicas of new writes go to other": func(st *catalog.State) {
+			full(st)
+			change(st, 4, func(n *catalog.Node) { n.Label, n.Host = "ssd", "h2" })
+		},
 		"degraded class-missing: class ssd has 2 of the 3":            func(st *catalog.State) { down(st, 1, 0) },
 		"degraded class-missing: class ssd works on too few hosts or": func(st *catalog.State) { change(st, 1, func(n *catalog.Node) { n.Host = "h2" }) },
 		"note class-misplaced": func(st *catalog.State) {

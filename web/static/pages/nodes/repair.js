@@ -4,7 +4,14 @@ import { bytes, duration, seconds } from '../../lib/format.js'
 import { bar } from '../../lib/widgets.js'
 
 /** @type {Record<string, string>} by the reason of a move */
-const reasons = { lost: 'which is lost', errors: 'which has errors', drain: 'which is draining', apart: 'to spread replicas', balance: 'to balance space' }
+const reasons = {
+  lost: 'which is lost',
+  errors: 'which has errors',
+  drain: 'which is draining',
+  apart: 'to spread replicas',
+  balance: 'to balance space',
+  class: 'which is of another disk class',
+}
 
 /**
  * Sums up the cluster's repair.
