@@ -3,6 +3,7 @@ package medium
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"sort"
 	"time"
@@ -16,8 +17,10 @@ import (
 const (
 	// CoolEarly is the pressure on a medium's class from which sealed data goes to the cold class whatever its age.
 	CoolEarly = 0.75
-	// moveBelow is the pressure on a medium's class up to which existing data moves there. The rest is for new writes.
-	moveBelow = 0.9
+	// MoveBelow is the pressure on a medium's class up to which existing data moves there. The rest is for new writes.
+	MoveBelow = 0.85
+	// agesAgain is the longest pause after LearnAges has failed.
+	agesAgain = time.Minute
 	// longestCopy is the longest segment that surely fits into one shard of a code 1+M.
 	longestCopy = atoll.MaxSegmentBlocks / 4 * 3
 )
@@ -52,7 +55,7 @@ func (m *Medium) routing() routing {
 	}
 	pressure := m.Pressure()
 	if p.Class != "" {
-		r.takesReplicas = pressure < moveBelow && nodes.ClassReady(p.Class, p.Replicas, stream.Ordinary)
+		r.takesReplicas = pressure < MoveBelow && nodes.ClassReady(p.Class, p.Replicas, stream.Ordinary)
 	}
 	if shards := r.code.Data + r.code.Parity; shards > 0 {
 		r.compactsCoded = nodes.ClassReady(p.ShardClass(), shards, stream.Admitted)
@@ -87,6 +90,9 @@ func (t *table) holds(o atoll.Ordinal, first catalog.Lane) bool {
 	return lane == first
 }
 
+// hasData reports whether a segment may hold blocks that go to a cold class.
+func (t *table) hasData(o atoll.Ordinal) bool { return !t.onlyIndex[o] && t.holds(o, catalog.Hot) }
+
 // belongsCoded reports whether what lives in a segment belongs in a coded one.
 func (r *routing) belongsCoded(o atoll.Ordinal, s *slot) bool {
 	switch {
@@ -95,7 +101,7 @@ func (r *routing) belongsCoded(o atoll.Ordinal, s *slot) bool {
 	case s.code().Data != 0:
 		return r.code.Data > 1 || s.length <= longestCopy
 	}
-	return o < r.aged && r.m.table.holds(o, catalog.Hot)
+	return o < r.aged && r.m.table.hasData(o)
 }
 
 // encodes reports whether compacting a segment now makes a coded one.
@@ -185,7 +191,7 @@ func (m *Medium) ClassSummary() (out catalog.ClassSummary) {
 		case coded:
 			out.Cold += length.Bytes()
 		case st == stateOpen || !r.belongsCoded(o, s):
-			waits = waits || m.table.holds(o, catalog.Hot)
+			waits = waits || m.table.hasData(o)
 		case u.worth():
 			out.Misplaced += length.Bytes()
 		}
@@ -211,6 +217,7 @@ func (m *Medium) cooling() int64 {
 
 // LearnAges finds the segments that have reached the age for the cold class. Ordinals follow the order of
 // writing, so it reads the batch headers of only a few segments, and of none while no segment can be due.
+// After an error, the ages that were known stay in force.
 func (m *Medium) LearnAges(ctx context.Context) (err error) {
 	now, a := time.Now(), m.knownAges()
 	if a.after = m.Info().Policy.ColdAfter; a.after == 0 || now.Before(a.next) {
@@ -220,7 +227,7 @@ func (m *Medium) LearnAges(ctx context.Context) (err error) {
 	var list []catalog.Sealed
 	m.mu.Lock()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
-		if st, lane, _ := s.get(); o >= a.below && o < open && st == stateLive && lane != catalog.Shards && m.table.holds(o, catalog.Hot) {
+		if st, lane, _ := s.get(); o >= a.below && o < open && st == stateLive && lane != catalog.Shards && m.table.hasData(o) {
 			list = append(list, catalog.Sealed{Seg: s.body(m.id, o).seg, Length: s.length})
 		}
 	})
@@ -244,6 +251,8 @@ func (m *Medium) LearnAges(ctx context.Context) (err error) {
 		return true
 	})
 	if err != nil {
+		a.next = now.Add(min(a.after, agesAgain))
+		m.ages.Store(&a)
 		return fmt.Errorf("find the age of segments of medium %v: %w", m.id, err)
 	}
 	if aged > 0 {
@@ -262,17 +271,65 @@ func (m *Medium) lastWrite(ctx context.Context, s catalog.Sealed) (at time.Time,
 	return at, err
 }
 
-// splitMap separates the runs of the kind's map from those of its data, if the map stays on another class.
-func (m *Medium) splitMap(live []Run) (data, pages []Run) {
+// splitIndex separates the runs of the kind's map and index from those of its data, if the former stay on another class.
+func (m *Medium) splitIndex(c Cargo) (data, pages []Run) {
 	if m.Info().Policy.ColdClass == "" {
-		return live, nil
+		return c.Live, nil
 	}
-	for _, r := range live {
-		if _, lane, _ := m.table.at(r.Ordinal).get(); lane == catalog.Bulk {
+	for _, r := range c.Live {
+		if _, lane, _ := m.table.at(r.Ordinal).get(); lane == catalog.Bulk || r.Key < c.IndexKeys {
 			pages = append(pages, r)
 		} else {
 			data = append(data, r)
 		}
 	}
 	return data, pages
+}
+
+// noteOnlyIndex records that nothing in a segment goes to the cold class. Dead blocks stay dead, so that remains true.
+func (m *Medium) noteOnlyIndex(o atoll.Ordinal) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.table.onlyIndex, func(o atoll.Ordinal, _ bool) bool {
+		st, _, _ := m.table.at(o).get()
+		return st != stateLive
+	})
+	m.table.onlyIndex[o] = true
+}
+
+// SharesClasses reports whether any medium of the cluster asks for a disk class. One medium can then be
+// out of space while another is not.
+func (m *Medium) SharesClasses() bool { return len(m.opts.Catalog.State().Classes) > 0 }
+
+// thresholds holds the part of a segment that must be dead for compaction to take it, by the segment's class.
+type thresholds struct {
+	r           routing
+	first, cold float64
+	coldUrgent  bool // The cold class is short of space.
+}
+
+func (m *Medium) thresholds() thresholds {
+	cold := m.coldPressure()
+	return thresholds{r: m.routing(), first: pays(m.Pressure()), cold: pays(cold), coldUrgent: cold >= CoolEarly}
+}
+
+// isCold reports whether compacting a segment frees space on the cold class.
+func (t *thresholds) isCold(s *slot) bool { return t.r.policy.ColdClass != "" && s.code().Data != 0 }
+
+// of returns the threshold of a segment. It is infinite for a cold segment while its class cannot take a
+// smaller one, because the data would return to the first class. The caller holds Medium.mu.
+func (t *thresholds) of(o atoll.Ordinal, s *slot) float64 {
+	switch {
+	case !t.isCold(s):
+		return t.first
+	case !t.r.compactsCoded && t.r.belongsCoded(o, s):
+		return math.Inf(1)
+	}
+	return t.cold
+}
+
+// defers reports whether a segment could be compacted, but is below its threshold. The caller holds Medium.mu.
+func (t *thresholds) defers(o atoll.Ordinal, s *slot, usual atoll.BlockNo, total map[atoll.Ordinal]int32) bool {
+	v, ok := t.r.m.judge(o, s, usual, total)
+	return ok && !t.r.m.worth(v.Blocks-v.Live, v.Blocks, t.of(o, s))
 }

@@ -25,6 +25,7 @@ type Victim struct {
 	Blocks  atoll.BlockNo // length
 	Live    atoll.BlockNo // about so many are to be copied
 	Score   float64       // space gained, weighed by age, over the cost; higher is better
+	Urgent  bool          // It lies on a cold class that is short of space, of which Room tells nothing.
 }
 
 // Placed is a piece of a record as it lies in a segment's bytes. Its logical
@@ -87,17 +88,17 @@ const mergeShort = 32
 // whichever is higher; of blocks that were moved they are estimates. The kind may
 // find that less or more is live.
 func (m *Medium) Victims(most int) []Victim {
-	least, usual := pays(m.Pressure()), m.usual()
-	r := m.routing()
+	t, usual := m.thresholds(), m.usual()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var list, short []Victim
 	total := m.table.spread()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		v, ok := m.judge(o, s, usual, total)
-		switch {
-		case !ok, !r.compactsCoded && s.code().Data != 0 && r.belongsCoded(o, s):
+		switch least := t.of(o, s); {
+		case !ok, least > 1:
 		case m.worth(v.Blocks-v.Live, v.Blocks, least):
+			v.Urgent = t.coldUrgent && t.isCold(s)
 			list = append(list, v)
 		case v.Blocks <= usual/mergeShort:
 			short = append(short, v)
@@ -109,6 +110,9 @@ func (m *Medium) Victims(most int) []Victim {
 	slices.SortFunc(list, func(a, b Victim) int {
 		return cmp.Or(cmp.Compare(b.Score, a.Score), cmp.Compare(a.Ordinal, b.Ordinal))
 	})
+	if i := slices.IndexFunc(list, func(v Victim) bool { return v.Urgent }); i >= most && most > 1 {
+		list[most-1] = list[i] // The kind may pass over all the better ones.
+	}
 	return list[:min(most, len(list))]
 }
 

@@ -109,6 +109,8 @@ func (m *Medium) readIndex(ctx context.Context, b body) (recs []segment.Record, 
 type Cargo struct {
 	Ordinal atoll.Ordinal
 	Live    []Run
+	// Runs with a key below IndexKeys are the kind's index, which does not go to a cold class.
+	IndexKeys uint64
 }
 
 // codeRoom returns how many blocks a coded segment of the policy's code is to
@@ -129,7 +131,8 @@ func (m *Medium) codeRoom() atoll.BlockNo {
 // crash leaves only an unsealed segment that the next owner drops. The bytes of
 // the segments leave the nodes after the grace time. ErrUnavailable when there
 // are too few healthy nodes, ErrInvalid when the policy has no code. With a cold class, the
-// kind's map goes to the bulk lane instead.
+// kind's map and index go to the bulk lane instead. A replicated segment that holds nothing else is
+// left as it is, and Uncoded lists it no more.
 func (m *Medium) Encode(ctx context.Context, cargo []Cargo) (int, error) {
 	if err := m.check(); err != nil {
 		return 0, err
@@ -143,7 +146,7 @@ func (m *Medium) Encode(ctx context.Context, cargo []Cargo) (int, error) {
 	}
 	defer func() { <-m.encodes }()
 	e := encoder{m: m, code: policy.SealedCode(), class: policy.ShardClass()}
-	if err := e.load(cargo); err != nil {
+	if err := e.load(cargo); err != nil || len(e.cargo) == 0 {
 		return 0, err
 	}
 	if err := e.run(ctx); err != nil {
@@ -191,7 +194,7 @@ func (e *encoder) load(cargo []Cargo) error {
 	room := e.m.codeRoom()
 	blocks := atoll.BlockNo(0)
 	for i, one := range cargo {
-		data, pages := e.m.splitMap(one.Live)
+		data, pages := e.m.splitIndex(one)
 		c, err := e.m.copier(one.Ordinal, data)
 		if err != nil {
 			if i > 0 && errors.Is(err, atoll.ErrNotExist) {
@@ -199,11 +202,15 @@ func (e *encoder) load(cargo []Cargo) error {
 			}
 			return err
 		}
+		if len(data) == 0 && len(pages) > 0 && !c.from.shape.IsCoded() {
+			e.m.noteOnlyIndex(one.Ordinal)
+			continue
+		}
 		sum := atoll.BlockNo(0)
 		for _, r := range c.runs {
 			sum += r.Blocks
 		}
-		if i > 0 && blocks+sum+indexBlocks(len(e.runs)+len(c.runs)) > room {
+		if len(e.cargo) > 0 && blocks+sum+indexBlocks(len(e.runs)+len(c.runs)) > room {
 			break
 		}
 		if len(pages) > 0 {

@@ -153,7 +153,7 @@ func (m *Medium) sweep(ctx context.Context) {
 // grace returns how long what was dropped or compacted now stays on nodes: less
 // while space is short, since what compaction frees is what it goes on with.
 func (m *Medium) grace() time.Duration {
-	if m.Pressure() >= tight {
+	if max(m.Pressure(), m.coldPressure()) >= tight {
 		return m.opts.Grace / 40
 	}
 	return m.opts.Grace

@@ -44,9 +44,24 @@ func (m *Medium) RefreshRoom(ctx context.Context) { m.opts.Nodes.RefreshSpace(ct
 // Pressure returns how full the cluster is for this medium, 0 to 1: used over
 // total bytes of the node that Room tells of. At 0.95 (atoll.HighWaterPercent)
 // there is no room for another segment. 0 when no node has reported.
-func (m *Medium) Pressure() float64 {
+func (m *Medium) Pressure() float64 { return m.nodeRoom().pressure() }
+
+// coldPressure is Pressure for the cold class. It is 0 without one, or if that has too few nodes.
+func (m *Medium) coldPressure() float64 {
+	if m.Info().Policy.ColdClass == "" {
+		return 0
+	}
+	p := m.policy()
+	list, code := stream.SpaceOfClass(m.opts.Nodes.Space(), p.ColdClass), p.SealedCode()
+	last := code.Data + code.Parity - 1
+	if last < 0 || last >= len(list) {
+		return 0
+	}
+	return Room{Total: list[last].Total, Free: list[last].Free, Segment: int64(p.Segment) * atoll.BlockSize}.pressure()
+}
+
+func (r Room) pressure() float64 {
 	const mark = atoll.HighWaterPercent / 100.
-	r := m.nodeRoom()
 	if r.Total == 0 {
 		return 0
 	}

@@ -37,6 +37,11 @@ type Stats struct {
 // Stats counts. Its cost is proportional to the number of segments.
 func (m *Medium) Stats() Stats {
 	h := m.own.head()
+	var t *thresholds
+	if m.SharesClasses() {
+		t = new(thresholds)
+		*t = m.thresholds()
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := Stats{
@@ -45,12 +50,12 @@ func (m *Medium) Stats() Stats {
 	}
 	usual := m.usual()
 	total := m.table.spread()
-	m.table.each(func(o atoll.Ordinal, sl *slot) { m.addStats(&s, o, sl, usual, total) })
+	m.table.each(func(o atoll.Ordinal, sl *slot) { m.addStats(&s, o, sl, usual, total, t) })
 	s.garbage.reclaimable, s.garbage.waiting = s.Reclaimable, s.Waiting
 	return s
 }
 
-func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.BlockNo, total map[atoll.Ordinal]int32) {
+func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.BlockNo, total map[atoll.Ordinal]int32, t *thresholds) {
 	st, lane, _ := sl.get()
 	m.addRaw(s, o, sl, st)
 	if r := m.table.rare[o]; st != stateGone && (st != stateVirtual || r == nil || !r.removed) {
@@ -72,6 +77,9 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 			s.Reclaimable += dead
 			if sl.hold.Load() == 0 && m.worth(atoll.BlockNo(dead/atoll.BlockSize), sl.length, LeastDead) {
 				s.garbage.Ready += dead
+				if t != nil && t.defers(o, sl, usual, total) {
+					s.garbage.Deferred += dead
+				}
 			}
 		} else {
 			s.garbage.Marked += m.deadAtMark(o, sl)
@@ -176,6 +184,9 @@ type Garbage struct {
 	Marked int64 // in segments that the mark has yet to pass: they need a checkpoint first
 	// Cooling is not dead, but about to go to the cold class because the medium's class is short of space.
 	Cooling int64
+	// Deferred is the part of Ready that compaction leaves for now, because its disk class has enough space or
+	// too few nodes. It is 0 in a cluster without classes.
+	Deferred int64
 
 	reclaimable, waiting int64
 	counted              time.Duration // after Medium.born

@@ -18,6 +18,8 @@ type table struct {
 	// moved tells, for a segment that blocks were moved into, which compacted
 	// segments they are of, and how many.
 	moved map[atoll.Ordinal]map[atoll.Ordinal]int32
+	// onlyIndex has the segments in which Encode has found nothing for a cold class. It is not stored.
+	onlyIndex map[atoll.Ordinal]bool
 }
 
 // chunk is a run of chunkEntries slots.
@@ -97,7 +99,7 @@ func (s *slot) body(m atoll.MediumID, o atoll.Ordinal) body {
 }
 
 func newTable() *table {
-	t := &table{rare: map[atoll.Ordinal]*rare{}, moved: map[atoll.Ordinal]map[atoll.Ordinal]int32{}}
+	t := &table{rare: map[atoll.Ordinal]*rare{}, moved: map[atoll.Ordinal]map[atoll.Ordinal]int32{}, onlyIndex: map[atoll.Ordinal]bool{}}
 	t.chunks.Store(&[]*chunk{})
 	return t
 }

@@ -123,6 +123,11 @@ func (c *Cluster) report(m *member) {
 	c.must("report node", err)
 }
 
+// Report replaces what the catalog says of a node's disk.
+func (c *Cluster) Report(id atoll.NodeID, r catalog.NodeReport) {
+	c.must("report node", c.admin.ReportNode(context.Background(), c.session, id, r))
+}
+
 func (c *Cluster) start(m *member) {
 	n, err := node.Open(node.Options{FS: m.disk.Load(), Cluster: c.id, Node: m.id, NoPrewrite: true, Limit: c.limit, Log: c.log})
 	c.must("open node", err)

@@ -23,7 +23,7 @@ import (
 
 // DataStart is the byte from which on a volume is not the index's: it and what is
 // behind belong to the kind of medium, if that asks for it.
-const DataStart = 1 << 40
+const DataStart = volume.IndexBytes
 
 // Options are the settings of Open. The zero value will do.
 type Options struct {

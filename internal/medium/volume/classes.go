@@ -4,15 +4,36 @@ import (
 	"context"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 )
 
+// IndexBytes is the part at the start of a file system's volume that holds its index.
+const IndexBytes = 1 << 40
+
+// indexPages returns how many pages at the start of the volume stay off a cold class.
+func (v *Volume) indexPages() uint64 {
+	if v.store.Info().Kind == catalog.KindFS {
+		return IndexBytes / atoll.BlockSize
+	}
+	return 0
+}
+
+// recodesInHurry reports whether recode goes on although space is short somewhere. It does if the
+// shortage is on another disk class than the one that would take the data.
+func (v *Volume) recodesInHurry(s stock) bool {
+	m, ok := v.store.(onMedium)
+	return ok && m.SharesClasses() && (!s.clean() || m.Info().Policy.ColdClass != "")
+}
+
 // prepareClasses lets Miscoded and Uncoded list the segments that belong on another disk class by now.
-func (v *Volume) prepareClasses(ctx context.Context) error {
+func (v *Volume) prepareClasses(ctx context.Context) (err error) {
 	m, ok := v.store.(onMedium)
 	if !ok || !m.Info().Policy.HasClasses() {
 		return nil
 	}
-	err := m.LearnAges(ctx)
+	if err := m.LearnAges(ctx); err != nil && ctx.Err() == nil {
+		v.log.WarnContext(ctx, "data stays off the cold class until its age is known; retrying", "err", err)
+	}
 	// The second checkpoint drops the segments that only the manifest before the first kept.
 	for i := 0; i < 2 && err == nil && m.OffClassAfterMark(); i++ {
 		if err = m.SealOpen(ctx); err == nil {

@@ -97,7 +97,7 @@ func (v *Volume) cargo(ctx context.Context, from []atoll.Ordinal) ([]medium.Carg
 	group.SetLimit(cargoAtOnce)
 	for i, o := range from {
 		group.Go(func() (err error) {
-			list[i].Ordinal = o
+			list[i].Ordinal, list[i].IndexKeys = o, v.indexPages()
 			list[i].Live, err = v.liveRuns(ctx, o)
 			return err
 		})

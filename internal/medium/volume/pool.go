@@ -267,7 +267,7 @@ func (v *Volume) use() Use {
 	working := r.reapDue.Load() || r.working.Load() > 0 || v.overwritten()
 	g := v.store.Garbage()
 	open := v.store.Unfilled(catalog.Hot) + v.store.Unfilled(catalog.Bulk)
-	u := Use{Open: open, Reclaimable: dead + g.Ready + g.Marked, Coming: dead + g.Ready + g.Cooling}
+	u := Use{Open: open, Reclaimable: dead + g.Ready + g.Marked, Coming: dead + g.Ready - g.Deferred + g.Cooling}
 	if g.Marked >= markedBytes {
 		u.Coming += g.Marked
 	}

@@ -226,6 +226,7 @@ func (v *Volume) forceCheckpoint() {
 func (v *Volume) hurry() {
 	v.reclaim.short.Store(true)
 	g := v.store.Garbage()
+	g.Ready -= g.Deferred
 	// Segments that are all dead are no victims: the next manifest drops them.
 	dead := g.Ready > 0 && g.Ready > v.store.Room().Coming && len(v.store.Victims(1)) == 0
 	if dead || g.Marked >= markedBytes || v.reclaim.discarded.Load() > 0 {
@@ -271,7 +272,7 @@ const compactors = 2
 func (v *Volume) compactor(first bool) {
 	timer := time.NewTimer(easyRest)
 	defer timer.Stop()
-	var next time.Time
+	var next, nextRecode time.Time
 	for {
 		select {
 		case <-v.reclaim.kick:
@@ -283,9 +284,10 @@ func (v *Volume) compactor(first bool) {
 			s := v.look()
 			hurry := s.clean() || v.reclaim.short.Load()
 			if first && v.reclaim.now.Swap(false) {
-				next = time.Time{}
+				next, nextRecode = time.Time{}, time.Time{}
 			}
-			if !first && !hurry || hurry && v.idleUnderPressure() {
+			recodes := first && hurry && !time.Now().Before(nextRecode) && v.recodesInHurry(s)
+			if !first && !hurry || hurry && !recodes && v.idleUnderPressure() {
 				timer.Reset(easyRest) // or until it is kicked
 				break
 			}
@@ -303,6 +305,9 @@ func (v *Volume) compactor(first bool) {
 				v.reorderIfIdle(ctx)
 			} else if first && hurry && v.store.Garbage().Cooling > 0 {
 				rest = min(rest, v.recode(ctx))
+			} else if recodes {
+				pause := v.recode(qos.WithPacer(ctx, v.opts.Background))
+				rest, nextRecode = min(rest, pause), time.Now().Add(pause)
 			}
 			next = time.Now().Add(rest)
 		}
@@ -356,12 +361,12 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 }
 
 // choose takes the first segment that is not being compacted and of which at
-// least a part of dead is dead.
+// least a part of dead is dead, or that is urgent.
 func (r *reclaimer) choose(list []medium.Victim, dead float64) (medium.Victim, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, v := range list {
-		if float64(v.Blocks-v.Live) >= dead*float64(v.Blocks) && !slices.Contains(r.mu.busy, v.Ordinal) {
+		if (v.Urgent || float64(v.Blocks-v.Live) >= dead*float64(v.Blocks)) && !slices.Contains(r.mu.busy, v.Ordinal) {
 			r.mu.busy = append(r.mu.busy, v.Ordinal)
 			return v, true
 		}
