@@ -18,22 +18,24 @@ const (
 	// classPass is how many media one pass looks at, and classTime bounds the visit of one.
 	classPass = 256
 	classTime = 30 * time.Second
-	// classAgain is the pause after a visit that was of no use. A change of the nodes ends it.
-	classAgain = time.Minute
+	// classAgain is the pause after a visit that was of no use. It doubles with each further one, up to
+	// classLongest. A change of the nodes ends it.
+	classAgain   = time.Minute
+	classLongest = time.Hour
 )
 
 // classMover opens the closed media whose data has to move to another disk class. Open ones see to that
 // themselves. One goroutine uses it.
 type classMover struct {
 	w      *Worker
-	after  string                       // The round continues after this name.
-	layout uint32                       // layout is the State.ClassLayout for which paused holds.
-	paused map[atoll.MediumID]time.Time // These media are not visited before then.
+	after  string                   // The round continues after this name.
+	layout uint32                   // layout is the State.ClassLayout for which paused holds.
+	paused map[atoll.MediumID]pause // The last visit of these media was of no use.
 }
 
 // moveClasses runs a classMover while this process leads.
 func (w *Worker) moveClasses(ctx context.Context) {
-	c := &classMover{w: w, paused: map[atoll.MediumID]time.Time{}}
+	c := &classMover{w: w, paused: map[atoll.MediumID]pause{}}
 	for range retry.Every(ctx, tendEvery) {
 		if st := w.cat.State(); !w.leads() || len(st.Classes) == 0 || st.Restored != nil {
 			continue
@@ -55,9 +57,11 @@ func (c *classMover) pass(ctx context.Context) error {
 	}
 	st := c.w.cat.State()
 	layout := st.ClassLayout()
-	maps.DeleteFunc(c.paused, func(_ atoll.MediumID, until time.Time) bool { return layout != c.layout || time.Now().After(until) })
+	maps.DeleteFunc(c.paused, func(_ atoll.MediumID, p pause) bool { return layout != c.layout || time.Since(p.until) > classLongest })
 	c.layout = layout
-	media = slices.DeleteFunc(media, func(m catalog.Medium) bool { return !m.Policy.HasClasses() || !c.paused[m.ID].IsZero() })
+	media = slices.DeleteFunc(media, func(m catalog.Medium) bool {
+		return !m.Policy.HasClasses() || c.paused[m.ID].holds(targetsOf(st, m.Policy), time.Now())
+	})
 	ids := make([]atoll.MediumID, len(media))
 	for i, m := range media {
 		ids[i] = m.ID
@@ -68,6 +72,7 @@ func (c *classMover) pass(ctx context.Context) error {
 	}
 	for _, m := range media {
 		if !c.w.leads() || !needsVisit(st, layout, m.Policy, heads[m.ID], time.Now()) {
+			delete(c.paused, m.ID)
 			continue
 		}
 		if err := c.visit(ctx, m); err != nil && ctx.Err() == nil && !errors.Is(err, atoll.ErrBusy) && !errors.Is(err, atoll.ErrNotExist) {
@@ -78,21 +83,52 @@ func (c *classMover) pass(ctx context.Context) error {
 }
 
 // needsVisit reports whether a medium is closed, may have data that belongs on another class by now, and has
-// classes that can take it.
+// a class that can take it.
 func needsVisit(st *catalog.State, layout uint32, p catalog.Policy, h catalog.Head, now time.Time) bool {
 	_, open := st.Processes[h.Process]
 	_, inDoubt := st.Defects[catalog.DefectKey{Medium: h.Medium, Code: catalog.DefectInDoubt}]
 	if open || inDoubt || h.Epoch == 0 {
 		return false
 	}
-	if h.Summary != nil { // A primary that crashes leaves none.
-		s := h.Summary.Classes
-		due := !s.Due.IsZero() && (!now.Before(s.Due) || coolsEarly(st, p))
-		if s.Layout == layout && s.Misplaced == 0 && !due {
-			return false
+	can := targetsOf(st, p)
+	if h.Summary == nil || h.Summary.Classes.Layout != layout || h.Summary.Classes.Misplaced > 0 { // A primary that crashes leaves no summary.
+		return can.replicas || can.sealed
+	}
+	due := h.Summary.Classes.Due
+	return can.sealed && !due.IsZero() && (!now.Before(due) || coolsEarly(st, p))
+}
+
+// targets says which of a medium's classes can take existing data.
+type targets struct{ replicas, sealed bool }
+
+func targetsOf(st *catalog.State, p catalog.Policy) (can targets) {
+	for _, n := range p.ClassNeeds() {
+		if n.Sealed {
+			can.sealed = writableNodes(st, n.Class, 1) >= n.Nodes
+		} else {
+			can.replicas = writableNodes(st, n.Class, medium.MoveBelow) >= n.Nodes
 		}
 	}
-	return !slices.ContainsFunc(p.ClassNeeds(), func(n catalog.ClassNeed) bool { return writableNodes(st, n.Class, 1) < n.Nodes })
+	return can
+}
+
+// pause keeps a medium from being visited.
+type pause struct {
+	until   time.Time
+	length  time.Duration
+	targets targets // The pause ends when these change.
+}
+
+// holds reports whether the pause is in force.
+func (p pause) holds(can targets, now time.Time) bool { return can == p.targets && now.Before(p.until) }
+
+// next returns the pause after another useless visit.
+func (p pause) next(can targets, now time.Time) pause {
+	length := classAgain
+	if can == p.targets {
+		length = min(max(2*p.length, classAgain), classLongest)
+	}
+	return pause{now.Add(length), length, can}
 }
 
 // coolsEarly reports whether a medium's class is so full that its data goes to the cold class before its age.
@@ -116,20 +152,20 @@ func (c *classMover) visit(ctx context.Context, rec catalog.Medium) error {
 	if p, err := c.w.volumes.PrimaryOf(ctx, rec.ID); err != nil || p != nil || c.w.volumes.Has(rec.ID) || c.w.volumes.IsForced(rec.ID) {
 		return err
 	}
-	onTrack := false
+	onTrack, can := false, targetsOf(c.w.cat.State(), rec.Policy)
 	defer func() {
-		if !onTrack {
-			c.paused[rec.ID] = time.Now().Add(classAgain)
+		if onTrack {
+			delete(c.paused, rec.ID)
+		} else {
+			c.paused[rec.ID] = c.paused[rec.ID].next(can, time.Now())
 		}
 	}()
 	return c.w.volumes.Borrow(ctx, rec, classTime, func(ctx context.Context, o *mediaset.Handle) error {
-		if err := o.Medium().LearnAges(ctx); err != nil {
-			return err
-		}
+		agesErr := o.Medium().LearnAges(ctx) // Other data can move without them.
 		o.Volume().Reclaim()
 		err := mediaset.Poll(ctx, o, func() bool { return !o.Recoding() })
 		s := o.Medium().ClassSummary()
-		onTrack = o.Medium().Stats().Moved > 0 || s.Misplaced == 0 && s.Due.After(time.Now()) && !coolsEarly(c.w.cat.State(), rec.Policy)
-		return err
+		onTrack = o.Medium().Stats().Moved > 0 || agesErr == nil && s.Misplaced == 0 && s.Due.After(time.Now()) && !coolsEarly(c.w.cat.State(), rec.Policy)
+		return errors.Join(agesErr, err)
 	})
 }

@@ -33,6 +33,12 @@ func TestNeedsVisit(t *testing.T) {
 		"it is open":        {func(w world) { w.h.Summary, w.h.Process = nil, atoll.UUID{1} }, false},
 		"ssd is crowded":    {func(w world) { report(w, 1, catalog.NodeReport{Total: 100, Free: 20}) }, true},
 		"hdd is full":       {func(w world) { w.h.Summary.Classes.Due = now; report(w, 3, catalog.NodeReport{Full: true}) }, false},
+		"ssd is full":       {func(w world) { report(w, 1, catalog.NodeReport{Total: 100, Full: true}) }, true},
+		"no class can take misplaced data": {func(w world) {
+			w.h.Summary.Classes.Misplaced = 1
+			report(w, 1, catalog.NodeReport{Total: 100, Free: 14})
+			report(w, 3, catalog.NodeReport{Full: true})
+		}, false},
 	} {
 		st := &catalog.State{Nodes: map[atoll.NodeID]catalog.Node{}, Processes: map[atoll.UUID]catalog.Process{{1}: {}}}
 		for i, class := range []string{"ssd", "ssd", "hdd", "hdd"} {
@@ -43,5 +49,20 @@ func TestNeedsVisit(t *testing.T) {
 		if got := needsVisit(st, st.ClassLayout(), policy, h, now); got != c.want {
 			t.Errorf("%s: %v", name, got)
 		}
+	}
+}
+
+// The pause doubles with each useless visit, and ends when a class can take data again.
+func TestPauseAfterUselessVisits(t *testing.T) {
+	now, can := time.Now(), targets{replicas: true}
+	var p pause
+	for _, minutes := range []time.Duration{1, 2, 4, 8, 16, 32, 60, 60} {
+		p = p.next(can, now)
+		if end := now.Add(minutes * time.Minute); !p.holds(can, end.Add(-time.Second)) || p.holds(can, end) {
+			t.Fatalf("the pause is %v, want %d minutes", p.length, minutes)
+		}
+	}
+	if can.sealed = true; p.holds(can, now) || p.next(can, now).length != time.Minute {
+		t.Error("the pause outlasts the return of the cold class")
 	}
 }
