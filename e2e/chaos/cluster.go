@@ -89,6 +89,9 @@ func (c *Cluster) join(ctx context.Context, name string, controller bool) error 
 	s.args = []string{"server", "--data", filepath.Join(s.dir, "d"), "--disk", s.Disk, "--roles", roles, "--host", name,
 		"--listen", s.API(), "--nbd", h.Addr + ":" + nbdPort, "--spare", "0", "--memory", "256M", "--log-level", logLevel()}
 	s.args = append(s.args, c.keys.serverFlags()...)
+	if servesS3(ctx, c.World.Program) {
+		s.args = append(s.args, "--s3", s3Addr)
+	}
 	if c.keyFile != "" {
 		s.args = append(s.args, "--key-file", c.keyFile)
 	}

@@ -86,7 +86,7 @@ func (r *runner) call(ctx context.Context, method func(context.Context) error) e
 	return err
 }
 
-// Load runs clients of a writeback volume, a file system and a database. Each
+// Load runs clients of a writeback volume, a file system, a database and a bucket. Each
 // medium has clients at two servers, so at least one is not at its primary.
 type Load struct {
 	// MinRest is the shortest pause between the steps of a client; set it before Start.
@@ -103,7 +103,7 @@ type Load struct {
 func NewLoad(ctx context.Context, c *Cluster, seed uint64) (*Load, error) {
 	l := &Load{c: c}
 	l.health = &healthWatch{servers: c.Servers, unserved: l.Unserved}
-	for _, add := range []func(context.Context, uint64) error{l.addBlocks, l.addDatabase, l.addFiles} {
+	for _, add := range []func(context.Context, uint64) error{l.addBlocks, l.addDatabase, l.addFiles, l.addObjects} {
 		if err := add(ctx, seed); err != nil {
 			return nil, fmt.Errorf("set up the load: %w", err)
 		}
