@@ -3,6 +3,7 @@ package e2e_test
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 )
 
@@ -288,6 +289,11 @@ func consoleConnect(b *browser) {
 	b.open("#medium/connect%20files")
 	b.seeIn(".cmd", "atoll mount 'connect files'", b.origin()+"/fs/connect%20files:/", b.origin()+"/fs/connect%20files/")
 	b.look("filesystem")
+
+	b.s.atoll("s3", "bucket", "create", "connect-bucket")
+	b.open("#medium/connect-bucket")
+	b.seeIn(".cmd", "atoll s3 key create --bucket connect-bucket -q", "--endpoint-url http://"+b.s.args[slices.Index(b.s.args, "--s3")+1]+" s3 ls s3://connect-bucket")
+	b.look("bucket")
 
 	b.create("db", "connect-db")
 	b.open("#medium/connect-db")

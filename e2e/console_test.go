@@ -17,7 +17,8 @@ const (
 // browser. Each creates what it needs under names of its own, so that it can also run alone.
 func TestConsole(t *testing.T) {
 	need(t, chromium)
-	s := startServer(t, "--redis", fmt.Sprint("127.0.0.1:", freePorts(t, 1)))
+	port := freePorts(t, 2)
+	s := startServer(t, "--redis", fmt.Sprint("127.0.0.1:", port), "--s3", fmt.Sprint("127.0.0.1:", port+1))
 	s.addUser(plainUser, plainPassword)
 	b := newBrowser(t, s)
 

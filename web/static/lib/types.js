@@ -17,6 +17,7 @@
 
 /**
  * @typedef {object} Medium
+ * @property {Record<string, string>} [properties]
  * @property {string} id
  * @property {string} name
  * @property {Kind} kind

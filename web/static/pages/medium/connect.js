@@ -45,18 +45,50 @@ function fileSystemSnippets({ name, sharedUrl }) {
 }
 
 /**
+ * @param {string} address HOST:PORT, where this server listens
+ * @returns {{host: string, port: string, loopback: boolean}} where clients reach it. On loopback, they need no TLS.
+ */
+function reach(address) {
+  const [, listening, port] = /^\[?(.*?)\]?:(\d+)$/.exec(address) ?? []
+  const host = ['', '::', '0.0.0.0'].includes(listening) ? location.hostname.replace(/^\[|\]$/g, '') : listening
+  return { host, port, loopback: /^(127\.|::1$)/.test(listening) }
+}
+
+/**
+ * @param {boolean} loopback
+ * @returns {Snippet}
+ */
+function authoritySnippet(loopback) {
+  return ['Get the cluster’s CA', ...loopback ? [] : [shell('atoll', 'certificate', 'authority', loginFlags()) + ' > ca.pem']]
+}
+
+/**
+ * @param {Medium} medium
+ * @param {string} address HOST:PORT, where this server listens for S3 clients
+ * @returns {Snippet[]}
+ */
+function bucketSnippets({ name }, address) {
+  const { host, port, loopback } = reach(address)
+  const endpoint = `${loopback ? 'http' : 'https'}://${host.includes(':') ? `[${host}]` : host}:${port}`
+  return [
+    authoritySnippet(loopback),
+    [loopback ? 'S3 clients, on the server’s machine' : 'S3 clients',
+      `export $(${atoll('s3 key create', [], '--bucket', name, '-q', loginFlags())})`,
+      shell('aws', '--endpoint-url', endpoint, !loopback && ['--ca-bundle', 'ca.pem'], 's3', 'ls', 's3://' + name)],
+  ]
+}
+
+/**
  * @param {Medium} medium
  * @param {string} address HOST:PORT, where this server listens for Redis clients
  * @returns {Snippet[]}
  */
 export function databaseSnippets({ name }, address) {
-  const [, listening, port] = /^\[?(.*?)\]?:(\d+)$/.exec(address) ?? []
-  const loopback = /^(127\.|::1$)/.test(listening) // On loopback, clients need neither TLS nor a login.
-  const host = ['', '::', '0.0.0.0'].includes(listening) ? location.hostname.replace(/^\[|\]$/g, '') : listening
+  const { host, port, loopback } = reach(address)
   const login = !loopback && ['--tls', '--cacert', 'ca.pem', '--user', currentSession()?.user ?? '', '--askpass']
   const database = /[\s"'\\]/.test(name) ? JSON.stringify(name) : name
   return [
-    ['Get the cluster’s CA', ...loopback ? [] : [shell('atoll', 'certificate', 'authority', loginFlags()) + ' > ca.pem']],
+    authoritySnippet(loopback),
     [loopback ? 'Redis clients, on the server’s machine' : 'Redis clients', shell('redis-cli', '-h', host, '-p', port, login), `SELECT ${database}`],
   ]
 }
@@ -72,12 +104,14 @@ export async function connectCard(element, medium, signal) {
   let snippets = []
   if (medium.kind === 'volume') snippets = volumeSnippets(medium)
   else if (medium.kind === 'fs') snippets = fileSystemSnippets(medium)
-  else {
-    /** @type {{processes?: Array<{answering?: boolean, redis?: string}>}} */
+  const isBucket = medium.properties?.['atoll.bucket'] === 'true'
+  if (medium.kind === 'db' || isBucket) {
+    /** @type {{processes?: Array<{answering?: boolean, redis?: string, s3?: string}>}} */
     const { processes = [] } = await call('ClusterService/GetStatus', {}, signal)
-    const address = processes.find(process => process.answering)?.redis
-    if (address) snippets = databaseSnippets(medium, address)
-    else element.append(h('p', { class: 'soft' }, 'This server does not listen for Redis clients. Start it with --redis HOST:PORT.'))
+    const [protocol, flag, make] = isBucket ? ['S3', /** @type {const} */ ('s3'), bucketSnippets] : ['Redis', /** @type {const} */ ('redis'), databaseSnippets]
+    const address = processes.find(process => process.answering)?.[flag]
+    if (address) snippets.unshift(...make(medium, address))
+    else element.append(h('p', { class: 'soft' }, `This server does not listen for ${protocol} clients. Start it with --${flag} HOST:PORT.`))
   }
   for (const [title, ...lines] of snippets) {
     if (lines.length > 0) element.append(h('h3', {}, title), ...lines.map(command))
