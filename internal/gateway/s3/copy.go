@@ -44,8 +44,9 @@ func (q *request) openSource(want *span) (src source, err error) {
 	if err != nil {
 		return src, err
 	}
-	if err := q.permit(b, objectScope, false, key); err != nil && !b.isPublic(objectScope, key) {
-		return src, err
+	denied := q.permit(b, objectScope, false, key)
+	if denied != nil && !b.isPublic(objectScope, key) {
+		return src, denied
 	}
 	visit, shares := Visit{Files: q.store.Client, Leave: func(bool) {}}, b.ID == q.bucket.ID && b.Version == ""
 	if !shares {
@@ -61,6 +62,9 @@ func (q *request) openSource(want *span) (src source, err error) {
 	if err != nil {
 		visit.Leave(transient(err))
 		return src, err
+	}
+	if denied != nil { // A policy makes an object public, but not its tags.
+		src.tags = nil
 	}
 	closeObject := src.close
 	src.key, src.shares, src.close = key, shares, func(err error) {

@@ -96,10 +96,15 @@ func (q *request) allowOrigin() bool {
 	return false
 }
 
-func (q *request) preflight() error {
-	if q.r.Header.Get("Origin") == "" || q.r.Header.Get("Access-Control-Request-Method") == "" {
+// checkPreflight runs before the bucket is looked up, so that its answer does not tell whether that exists.
+func checkPreflight(h http.Header) error {
+	if h.Get("Origin") == "" || h.Get("Access-Control-Request-Method") == "" {
 		return refuse(400, "BadRequest", "A preflight request needs the headers Origin and Access-Control-Request-Method.")
 	}
+	return nil
+}
+
+func (q *request) preflight() error {
 	if !q.allowOrigin() {
 		return errAccessDenied
 	}

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding/base64"
 	"encoding/json"
-	"encoding/xml"
 	"io"
 	"mime"
 	"mime/multipart"
@@ -184,8 +183,8 @@ func (q *request) postObject() error {
 	}
 	if text := q.form.fields["tagging"]; text != "" {
 		var t tagging
-		if xml.Unmarshal([]byte(text), &t) != nil {
-			return errMalformedXML
+		if err := q.decodeXML([]byte(text), &t); err != nil {
+			return err
 		}
 		if l.tags, err = t.Tags, checkTags(t.Tags, maxObjectTags); err != nil {
 			return err

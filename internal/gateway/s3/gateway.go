@@ -86,10 +86,13 @@ type Options struct {
 type Gateway struct {
 	Options
 	metrics *metrics
+	recheck time.Duration // A running request looks its key up this often.
 }
 
 // New returns a gateway. It holds nothing between requests.
-func New(o Options) *Gateway { return &Gateway{Options: o, metrics: newMetrics()} }
+func New(o Options) *Gateway {
+	return &Gateway{Options: o, metrics: newMetrics(), recheck: time.Second}
+}
 
 // ServeHTTP answers a client.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -108,7 +111,10 @@ func (q *request) serve() {
 	defer q.claim.Release()
 	err := q.prepare()
 	if err == nil {
-		err = q.tryThroughTakeover()
+		err = q.whileKeyHolds(q.tryThroughTakeover)
+	}
+	if h := q.w.Header(); err == errAccessDenied && h.Get("Access-Control-Allow-Origin") == "" {
+		h.Del("Vary") // It would tell that the bucket exists.
 	}
 	if err != nil {
 		q.fail(err)
@@ -153,6 +159,11 @@ func (q *request) try() (err error) {
 	}
 	if err := q.body.readAheadIfSmall(); err != nil {
 		return err
+	}
+	if q.r.ContentLength != 0 { // Even an operation that ignores its body has waited for it.
+		if err := q.confirmKey(q.ctx); err != nil {
+			return err
+		}
 	}
 	if q.visit, err = q.open(q.bucket, q.op.writes); err != nil {
 		return err

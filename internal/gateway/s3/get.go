@@ -152,7 +152,7 @@ func (q *request) describeObject(o object, whole bool) {
 	h.Set("Etag", o.quotedETag())
 	h.Set("Last-Modified", o.modified().UTC().Format(http.TimeFormat))
 	h.Set("Accept-Ranges", "bytes")
-	if len(o.tags) > 0 && q.key != nil {
+	if len(o.tags) > 0 && q.permit(q.bucket, objectScope, false, q.objectKey) == nil {
 		h.Set("X-Amz-Tagging-Count", strconv.Itoa(len(o.tags)))
 	}
 	if number, _ := q.number("partNumber", 0, maxParts); number > 0 && len(o.parts) > 0 {
@@ -179,6 +179,9 @@ type fileReader struct {
 func (f *fileReader) Read(p []byte) (int, error) {
 	if f.size == 0 {
 		return 0, io.EOF
+	}
+	if err := f.ctx.Err(); err != nil {
+		return 0, err
 	}
 	p = p[:min(int64(len(p)), f.size)]
 	n, err := f.store.Peek(f.ctx, f.of.Ino, p, f.off)

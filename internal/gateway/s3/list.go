@@ -50,7 +50,7 @@ func (s store) list(ctx context.Context, l listing) (p page, err error) {
 	if l.limit == 0 {
 		return p, nil
 	}
-	w := &walker{store: s, ctx: ctx, prefix: l.prefix, from: l.after + "\x00"}
+	w := &walker{store: s, ctx: ctx, prefix: l.prefix, from: l.after + "\x00", skipTrash: true}
 	w.visit = func(key string, found *fs.Object) error {
 		if !isKey(found) {
 			return nil
@@ -90,7 +90,11 @@ func (q *request) parseListing(marker, limit string) (l listing, err error) {
 	if l.limit, err = q.number(limit, maxPage, maxPage); err != nil {
 		return l, err
 	}
-	return l, q.reserve(int64(l.limit) * entryMemory)
+	size := int64(l.limit) * entryMemory
+	if q.key == nil && size > smallBuffer && !q.claim.TrySpare(size) { // Strangers must not make users wait.
+		return l, refuse(503, "SlowDown", "The server has no memory to spare for anonymous listings. Try again, or ask for fewer keys.")
+	}
+	return l, q.reserve(size)
 }
 
 // replyPage answers with a page. head adds the elements that differ between the listings, and entry those of an object.

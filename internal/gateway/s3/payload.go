@@ -198,5 +198,8 @@ func (q *request) readAll(limit int64) (text []byte, err error) {
 	if err == errTooLarge {
 		err = refuse(400, "MaxMessageLengthExceeded", "The body exceeds %d bytes.", limit)
 	}
-	return text, err
+	if err != nil {
+		return nil, err
+	}
+	return text, q.confirmKey(q.ctx)
 }

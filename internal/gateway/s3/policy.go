@@ -9,8 +9,12 @@ import (
 	"strings"
 )
 
-// maxPolicy is the size of the largest bucket policy.
-const maxPolicy = 20 << 10
+const (
+	// maxPolicy is the size of the largest bucket policy.
+	maxPolicy = 20 << 10
+	// maxGrants bounds the keys and prefixes of a policy, which every anonymous request is compared with.
+	maxGrants = 1000
+)
 
 // grant lets anyone read the objects with a prefix, or list them.
 type grant struct {
@@ -55,6 +59,7 @@ func parsePolicy(text []byte, bucket string) (grants []grant, err error) {
 	if !json.Valid(text) || decodeStrictly(text, &policy) != nil || len(policy.Statement) == 0 {
 		return nil, malformedPolicy("The policy is not JSON with at least one statement.")
 	}
+	seen := map[grant]bool{}
 	for _, s := range policy.Statement {
 		switch {
 		case s.Effect != "Allow" || !isEveryone(s.Principal) || s.NotPrincipal != nil || s.NotAction != nil || s.NotResource != nil:
@@ -62,22 +67,32 @@ func parsePolicy(text []byte, bucket string) (grants []grant, err error) {
 		case len(s.Action) == 0 || len(s.Resource) == 0:
 			return nil, malformedPolicy("A statement needs an action and a resource.")
 		}
-		for _, action := range s.Action {
-			for _, resource := range s.Resource {
-				more, err := s.grants(strings.ToLower(action), resource, bucket)
+		for i, action := range s.Action {
+			s.Action[i] = strings.ToLower(action)
+		}
+		// Only three actions are valid, and only one resource has prefixes, so without repetitions the work is linear.
+		resources := distinct(s.Resource)
+		for _, action := range distinct(s.Action) {
+			for _, resource := range resources {
+				more, err := s.grants(action, resource, bucket)
 				if err != nil {
 					return nil, err
 				}
 				for _, g := range more {
-					if !slices.Contains(grants, g) {
-						grants = append(grants, g)
+					if !seen[g] {
+						seen[g], grants = true, append(grants, g)
 					}
 				}
 			}
 		}
 	}
+	if len(grants) > maxGrants {
+		return nil, refuse(400, "MalformedPolicy", "A policy can name at most %d keys and prefixes.", maxGrants)
+	}
 	return grants, nil
 }
+
+func distinct(list []string) []string { return slices.Compact(slices.Sorted(slices.Values(list))) }
 
 func isEveryone(principal json.RawMessage) bool {
 	var named struct{ AWS oneOrMore[string] }

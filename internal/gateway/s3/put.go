@@ -121,18 +121,25 @@ func (q *request) storeObject(l label, write func(ino uint64) (digests, error)) 
 	return q.store.publish(q.ctx, ino, p, l, q.condition())
 }
 
-// receive writes and verifies content.
+// receive writes and verifies content, and confirms that the key is still valid.
 func (q *request) receive(content *payload, ino uint64) error {
 	buf, release := q.buffer(content.size)
 	defer release()
 	copies := q.header.Get(headerCopySource) != ""
-	return content.consume(buf, func(piece []byte, off int64) error {
+	err := content.consume(buf, func(piece []byte, off int64) error {
 		if ino == 0 {
 			return errDirContent
+		}
+		if err := q.ctx.Err(); err != nil {
+			return err
 		}
 		if err := q.store.Write(q.ctx, ino, piece, off, false); err != nil || !copies {
 			return err
 		}
 		return q.keepAlive()
 	})
+	if err != nil {
+		return err
+	}
+	return q.confirmKey(q.ctx)
 }

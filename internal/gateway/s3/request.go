@@ -74,6 +74,7 @@ func (q *request) prepare() (err error) {
 	}
 	switch {
 	case q.r.Method == http.MethodOptions:
+		err = checkPreflight(q.r.Header)
 	case q.op.name == "PostObject":
 		err = q.authenticateForm()
 	default:

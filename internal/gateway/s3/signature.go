@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"errors"
 	"net/http"
@@ -23,6 +24,8 @@ const (
 	headerPayload   = "X-Amz-Content-Sha256"
 	unsignedPayload = "UNSIGNED-PAYLOAD"
 	emptySHA256     = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
+
+	signedHeadersRule = "The signed headers must be in lower case and sorted, each named once."
 
 	maxSkew      = 15 * time.Minute
 	maxPresigned = 7 * 24 * time.Hour
@@ -70,7 +73,7 @@ func parseHeaderAuthorization(h http.Header) (a authorization, err error) {
 		}
 	}
 	if !a.fill(field["Credential"], field["SignedHeaders"], field["Signature"]) {
-		return a, refuse(400, "AuthorizationHeaderMalformed", "The header Authorization needs Credential, SignedHeaders with host, and Signature, for the request's date.")
+		return a, refuse(400, "AuthorizationHeaderMalformed", "The header Authorization needs Credential, SignedHeaders with host, and Signature, for the request's date. %s", signedHeadersRule)
 	}
 	return a, nil
 }
@@ -86,7 +89,7 @@ func parseQueryAuthorization(query url.Values) (a authorization, err error) {
 	if err != nil || badLife != nil || a.life > maxPresigned ||
 		!a.fill(query.Get("X-Amz-Credential"), query.Get("X-Amz-SignedHeaders"), query.Get("X-Amz-Signature")) {
 		return a, refuse(400, "AuthorizationQueryParametersError",
-			"A presigned URL needs X-Amz-Credential, X-Amz-Date, X-Amz-SignedHeaders with host, X-Amz-Signature, and X-Amz-Expires of at most seven days.")
+			"A presigned URL needs X-Amz-Credential, X-Amz-Date, X-Amz-SignedHeaders with host, X-Amz-Signature, and X-Amz-Expires of at most seven days. %s", signedHeadersRule)
 	}
 	return a, nil
 }
@@ -94,7 +97,10 @@ func parseQueryAuthorization(query url.Values) (a authorization, err error) {
 func (a *authorization) fill(credential, headers, signature string) (ok bool) {
 	a.credential, ok = parseCredential(credential)
 	a.headers, a.signature = strings.Split(headers, ";"), signature
-	return ok && signature != "" && slices.Contains(a.headers, "host") && a.date == a.time.UTC().Format(timeFormat)[:8]
+	for i := 1; i < len(a.headers); i++ { // A repeated name would multiply its value in the canonical request.
+		ok = ok && a.headers[i-1] < a.headers[i]
+	}
+	return ok && signature != "" && headers == strings.ToLower(headers) && slices.Contains(a.headers, "host") && a.date == a.time.UTC().Format(timeFormat)[:8]
 }
 
 func (a *authorization) checkTime(now time.Time) error {
@@ -260,15 +266,15 @@ func refuseUnsigned(h http.Header, signed []string) error {
 	return nil
 }
 
-// adoptQueryHeaders treats the x-amz- parameters of a URL as headers. It leaves out checksums, which some SDKs compute
-// of an empty body when they presign.
+// adoptQueryHeaders treats the x-amz- parameters of a URL as headers. It leaves out the checksum of an empty body,
+// which some SDKs add when they presign an upload of unknown content.
 func (q *request) adoptQueryHeaders() {
 	cloned := false
 	for name, values := range q.query {
 		if !hasPrefixFold(name, "x-amz-") || hasPrefixFold(name, "x-amz-sdk-checksum-") {
 			continue
 		}
-		if hasPrefixFold(name, checksumPrefix) && algorithm(strings.ToUpper(name[len(checksumPrefix):])).known() {
+		if hasPrefixFold(name, checksumPrefix) && algorithm(strings.ToUpper(name[len(checksumPrefix):])).isOfNothing(values[0]) {
 			continue
 		}
 		if !cloned {
@@ -278,9 +284,14 @@ func (q *request) adoptQueryHeaders() {
 	}
 }
 
+// isOfNothing reports whether value is the checksum of an empty body.
+func (a algorithm) isOfNothing(value string) bool {
+	return a.known() && value == base64.StdEncoding.EncodeToString(a.new().Sum(nil))
+}
+
 func (q *request) findKey(id string) (err error) {
 	if q.key, err = q.Backend.Key(q.ctx, id); errors.Is(err, atoll.ErrNotExist) {
-		return refuse(403, "InvalidAccessKeyId", "The access key does not exist, was revoked or has expired.")
+		return errNoSuchAccessKey
 	}
 	return err
 }

@@ -17,7 +17,8 @@ const (
 // errStop ends a walk.
 var errStop = errors.New("the walk has ended")
 
-// walker visits the inodes of a tree in the byte order of their keys (OB4).
+// walker visits the inodes of a tree in the byte order of their keys (OB4). A trash with files, and what lies deeper than
+// the longest key, are each visited as one inode without a type: like a special file, that is content but no object.
 type walker struct {
 	store
 	ctx    context.Context
@@ -25,6 +26,8 @@ type walker struct {
 	// from is the least key that is still wanted. visit may raise it.
 	from  string
 	visit func(key string, o *fs.Object) error
+	// skipTrash saves the look into the trash.
+	skipTrash bool
 }
 
 // run visits the keys that have the prefix, until visit returns an error.
@@ -73,10 +76,14 @@ func (w *walker) directory(ino uint64, dirKey string) error {
 			if position, wanted = w.position(dirKey); !wanted {
 				return nil
 			}
-			if e.Name < position || dirKey == "" && isReserved(strings.TrimSuffix(e.Name, "/")) {
-				continue
+			switch name := strings.TrimSuffix(e.Name, "/"); {
+			case e.Name < position:
+			case dirKey != "" || !isReserved(name):
+				err = w.entry(ino, dirKey+e.Name, e)
+			case name == fs.TrashDir && !w.skipTrash:
+				err = w.trash(e)
 			}
-			if err := w.entry(ino, dirKey+e.Name, e); err != nil {
+			if err != nil {
 				return err
 			}
 		}
@@ -101,7 +108,27 @@ func (w *walker) entry(dir uint64, key string, e fs.SortedEntry) error {
 	if err != nil || !o.IsDir() {
 		return err
 	}
-	return w.directory(o.Ino, key)
+	if len(key) < maxKeyLength { // Each level holds its key, and a mount can nest directories without end.
+		return w.directory(o.Ino, key)
+	}
+	if o.Entries > 0 && key >= w.from {
+		return w.visit(key, &fs.Object{})
+	}
+	return nil
+}
+
+// trash visits the trash if it has anything but directories.
+func (w *walker) trash(e fs.SortedEntry) error {
+	inside := &walker{store: w.store, ctx: w.ctx, visit: func(_ string, o *fs.Object) error {
+		if o.IsDir() {
+			return nil
+		}
+		return errStop
+	}}
+	if err := inside.entry(fs.Root, e.Name, e); err != errStop {
+		return err
+	}
+	return w.visit(e.Name, &fs.Object{})
 }
 
 // current returns what an entry stands for now. An object that was replaced since its name was read must not go missing.

@@ -2,7 +2,9 @@ package s3
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/xml"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -13,6 +15,15 @@ const (
 	namespace = "http://s3.amazonaws.com/doc/2006-03-01/"
 	// stallAfter is how long an operation may be silent before it sends white space, so that no client or proxy gives up.
 	stallAfter = 10 * time.Second
+)
+
+// These constants bound the XML of a request, since its size alone does not bound the memory for decoding it.
+const (
+	maxXMLNodes = 100_000 // A completion may have eight elements for each part.
+	maxXMLDepth = 16
+	maxXMLToken = 64 << 10
+	// nodeMemory is about what a decoded element takes in a growing slice.
+	nodeMemory = 128
 )
 
 // document is an XML answer. It is written by hand, because reflection would dominate a listing.
@@ -123,10 +134,48 @@ func (q *request) readXML(v any, limit int64) error {
 	if err != nil {
 		return err
 	}
+	return q.decodeXML(text, v)
+}
+
+// decodeXML decodes a document that is within the bounds, once there is memory for its elements.
+func (q *request) decodeXML(text []byte, v any) error {
+	nodes, err := countNodes(text)
+	if err != nil {
+		return err
+	}
+	if size := int64(nodes) * nodeMemory; size > smallBuffer {
+		if err := cmp.Or(q.reserve(q.claim.Held()+size), q.confirmKey(q.ctx)); err != nil { // The wait may have been long.
+			return err
+		}
+	}
 	if xml.Unmarshal(text, v) != nil {
 		return errMalformedXML
 	}
 	return nil
+}
+
+// countNodes returns the number of elements and attributes in a document, and refuses one beyond the bounds.
+func countNodes(text []byte) (nodes int, err error) {
+	rest := &io.LimitedReader{R: bytes.NewReader(text)}
+	for d, depth := xml.NewDecoder(rest), 0; ; {
+		rest.N = maxXMLToken // The decoder collects all attributes of a tag before it returns any.
+		token, err := d.RawToken()
+		switch t := token.(type) {
+		case xml.StartElement:
+			nodes, depth = nodes+1+len(t.Attr), depth+1
+		case xml.EndElement:
+			depth--
+		}
+		switch {
+		case nodes > maxXMLNodes || depth > maxXMLDepth || rest.N == 0:
+			return 0, refuse(400, "MalformedXML", "The XML exceeds %d elements and attributes, %d levels, or %d bytes in one tag or text.",
+				maxXMLNodes, maxXMLDepth, maxXMLToken)
+		case err == io.EOF:
+			return nodes, nil
+		case err != nil || depth < 0:
+			return 0, errMalformedXML
+		}
+	}
 }
 
 // unknown collects the elements that a request has beyond those that are implemented.
