@@ -122,6 +122,9 @@ func (in *inode) set(s Set) {
 	if s.Fields&(SetUID|SetGID|KillPriv) != 0 {
 		in.killPriv()
 	}
+	if s.Fields&(SetMode|SetUID|SetGID) != 0 {
+		r.implicit = false
+	}
 	if s.Fields&SetMode != 0 {
 		r.mode = r.mode&typeMask | s.Mode&0o7777
 	}
@@ -318,6 +321,7 @@ func (c *Client) editXattr(ino uint64, name string, change func(in *inode, old [
 		b.cancel()
 		return err
 	}
+	in.rec.implicit = false
 	in.touch(false, true)
 	in.put(b)
 	c.mark(b, 0)

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
@@ -26,6 +27,7 @@ type bucket struct {
 	on       atomic.Bool   // on changes under FS.gate.
 	sorted   atomic.Bool   // Every entry has its key in byte order.
 	unsorted chan struct{} // unsorted wakes the sorter.
+	claims   sync.Map      // claims maps the names that Claim has given out to channels that close on release.
 }
 
 func (f *FS) isBucket() bool { return f.index.bucket.on.Load() }

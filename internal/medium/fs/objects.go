@@ -84,7 +84,27 @@ func (c *Client) SyncObjects() error {
 	return c.f.syncNames()
 }
 
-// MakeImplicit makes a directory that Prune may remove.
+// Claim waits until no other caller holds a name, which means nothing to the file system, and holds it until release.
+func (c *Client) Claim(ctx context.Context, name string) (release func(), err error) {
+	claims, released := &c.f.index.bucket.claims, make(chan struct{})
+	for {
+		other, taken := claims.LoadOrStore(name, released)
+		if !taken {
+			return func() {
+				claims.Delete(name)
+				close(released)
+			}, nil
+		}
+		select {
+		case <-other.(chan struct{}):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// MakeImplicit makes a directory that Prune may remove, until it is given a mode, an owner, an extended
+// attribute or a quota, which its successor would lack.
 func (c *Client) MakeImplicit(parent uint64, name string, m Make) (Attr, error) {
 	if err := c.f.BecomeBucket(); err != nil {
 		return Attr{}, err
@@ -93,10 +113,29 @@ func (c *Client) MakeImplicit(parent uint64, name string, m Make) (Attr, error) 
 	return c.Make(parent, name, m)
 }
 
-// Prune removes a directory if it is implicit and empty, in one step. Otherwise it returns ErrNotEmpty.
+// makeExplicit keeps Prune from removing a directory. The caller has begun a change.
+func (f *FS) makeExplicit(ino uint64) error {
+	dir, err := f.dir(ino)
+	if err != nil {
+		return err
+	}
+	defer f.release(dir)
+	if !dir.rec.implicit {
+		return nil
+	}
+	if dir.gone() {
+		return ErrStale
+	}
+	dir.rec.implicit = false
+	b := f.index.batch()
+	dir.put(b)
+	return b.commit()
+}
+
+// Prune removes a directory if it is implicit, empty and without a quota, in one step. Otherwise it returns ErrNotEmpty.
 func (c *Client) Prune(parent uint64, name string) error {
 	return c.remove(parent, name, true, func(in *inode) error {
-		if !in.rec.implicit {
+		if !in.rec.implicit || c.f.quotas.has(in.ino) {
 			return ErrNotEmpty
 		}
 		return nil
@@ -165,6 +204,9 @@ func (c *Client) Publish(ctx context.Context, ino uint64, label string, t Target
 	if err := c.admitName(len(label)); err != nil {
 		return Object{}, err
 	}
+	if err := c.affordObject(ino, label, t); err != nil { // A refusal must come before the old file gets a name in the trash.
+		return Object{}, err
+	}
 	if err := c.buryTarget(t); err != nil {
 		return Object{}, err
 	}
@@ -178,9 +220,6 @@ func (c *Client) Publish(ctx context.Context, ino uint64, label string, t Target
 		return Object{}, err
 	}
 	defer f.put(in)
-	if err := f.affordName(in, t.Dir); err != nil {
-		return Object{}, err
-	}
 	if err := in.token(ctx); err != nil {
 		return Object{}, err
 	}
@@ -199,6 +238,49 @@ func (c *Client) Publish(ctx context.Context, ino uint64, label string, t Target
 		c.tell(change)
 	}
 	return o, err
+}
+
+// affordObject charges the quotas for a file from Temp, less what each gets back for the file that it replaces.
+func (c *Client) affordObject(ino uint64, label string, t Target) error {
+	f := c.f
+	if err := f.purse.pay(1 + int64(len(label))); err != nil || !f.quotas.any.Load() {
+		return err
+	}
+	if err := c.begin(); err != nil {
+		return err
+	}
+	defer c.end()
+	a, err := c.attr(ino)
+	if err != nil {
+		return err
+	}
+	var old Attr
+	if dir, in, _, err := f.lockEntry(t.Dir, t.Name); err == nil {
+		old = in.attr()
+		f.release(in)
+		f.release(dir)
+	} else if err != ErrNotExist {
+		return err
+	}
+	list, err := f.limits(t.Dir, a.UID)
+	if err != nil {
+		return err
+	}
+	trashed := !t.SkipTrash && c.Trash() > 0 // The trash counts for the root and for the file's owner.
+	for _, l := range list {
+		freed := old.Nlink == 1 && !old.IsDir()
+		if l.id == Root || l.id&userBit != 0 {
+			freed = freed && !trashed && (l.id == Root || old.UID == a.UID)
+		}
+		blocks, files := a.Blocks, int64(1)
+		if freed {
+			blocks, files = max(blocks-old.Blocks, 0), 0
+		}
+		if err := f.pay(f.ctx, l, blocks*512, files); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // publish is the step of Publish that takes the locks. The caller holds the token of in.
@@ -326,6 +408,11 @@ func (c *Client) Relabel(ino uint64, grows bool, edit func(Object) (string, erro
 	}
 	if len(label) > MaxLabel {
 		return ErrAttrTooBig
+	}
+	if grows {
+		if err := f.purse.pay(int64(len(label))); err != nil {
+			return err
+		}
 	}
 	in.rec.label, in.rec.implicit = label, in.isDir() && label == ""
 	in.touch(false, true)

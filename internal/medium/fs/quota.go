@@ -48,6 +48,13 @@ func (q *quotas) forget() {
 	q.mu.Unlock()
 }
 
+// has reports whether a directory has a quota of its own.
+func (q *quotas) has(dir uint64) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.list[dir] != nil
+}
+
 // loadQuotas reads the limits.
 func (f *FS) loadQuotas() error {
 	q := &f.quotas
@@ -83,6 +90,9 @@ func (c *Client) SetQuota(id uint64, quota Quota) error {
 	if id&userBit == 0 {
 		if a, err := c.Attr(id); err != nil || !a.IsDir() {
 			return cmpErr(err, ErrNotDir)
+		}
+		if err := f.makeExplicit(id); err != nil {
+			return err
 		}
 	}
 	b, k := f.index.batch(), key1(keyQuota, id)

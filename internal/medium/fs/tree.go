@@ -121,7 +121,7 @@ func (f *FS) enterName(b *batch, dir *inode, cookie uint64, name string, in *ino
 	if cookie%(1<<slotBits) != 0 {
 		dir.rec.flags |= flagCollided
 	}
-	dir.absent = entry{}
+	dir.absent, in.published = entry{}, 0
 	var room [9 + MaxName]byte
 	k := key2(keyEntry, dir.ino, cookie)
 	e := entry{ino: in.ino, kind: uint8(in.rec.mode >> 12), name: name}
@@ -350,7 +350,7 @@ func (c *Client) Temp(parent uint64, m Make) (Attr, error) {
 		return Attr{}, err
 	}
 	defer f.release(dir)
-	if err := f.forbid(dir, Immutable); err != nil {
+	if err := cmp.Or(f.forbid(dir, Immutable), f.purse.pay(1)); err != nil {
 		return Attr{}, err
 	}
 	b := f.index.batch()
