@@ -24,7 +24,7 @@ type Layout struct {
 	Kind catalog.MediumKind `json:"kind"`
 	// Size is that of the volume. A file system or database has a large one, which is nearly all holes.
 	Size int64 `json:"size"`
-	// Level is the format level of the cluster that wrote the pages, at most catalog.LevelPages but for buckets.
+	// Level is the format level of the cluster that wrote the pages, at most catalog.LevelPages but for present and former buckets.
 	Level    int               `json:"level"`
 	Keyspace settings.Keyspace `json:"keyspace,omitempty"` // Only a database has one.
 	// ImageSize is the exact size that clients noted for a volume, in decimal.
@@ -133,7 +133,7 @@ func (r *PageReader) Close() (err error) {
 // LayoutOf returns the layout of a medium's working state.
 func LayoutOf(cat *catalog.Catalog, rec catalog.Medium) Layout {
 	l := Layout{Kind: rec.Kind, Size: rec.Size, Level: min(cat.State().Cluster.Level, catalog.LevelPages)}
-	if settings.IsBucket(rec) {
+	if settings.HasBucketPages(rec) {
 		l.Level = catalog.LevelS3
 	}
 	if rec.Kind == catalog.KindDB {

@@ -108,6 +108,11 @@ func WritePages(ctx context.Context, media *mediaset.Set, rec catalog.Medium, l 
 
 func (w *PageWriter) begin(ctx context.Context, opts WriteOptions) error {
 	o := w.o
+	if w.layout.Kind == catalog.KindFS && w.layout.Level >= catalog.LevelS3 && !settings.HasBucketPages(o.Medium().Info()) {
+		if err := o.Medium().Update(ctx, settings.NoteBucketPages); err != nil {
+			return err
+		}
+	}
 	err := o.Export().Change(ctx, func() error {
 		if !opts.Resume {
 			if err := resetTo(ctx, o, opts.Base); err != nil {

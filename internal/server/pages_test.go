@@ -97,9 +97,17 @@ func TestRawPages(t *testing.T) {
 	if err := has("new", "source"); !errors.Is(err, atoll.ErrBusy) {
 		t.Errorf("a client of an incomplete medium: %v", err)
 	}
-	w, err := ingest.WritePages(ctx, s.volumes, fresh, pages.Layout(), ingest.WriteOptions{Resume: true})
+	ofBucket := pages.Layout()
+	ofBucket.Level = catalog.LevelS3
+	w, err := ingest.WritePages(ctx, s.volumes, fresh, ofBucket, ingest.WriteOptions{Resume: true})
 	ok(w, err)
 	ok(w.Commit(ctx, volume.BackupOptions{}))
 	ok(nil, has("new", "source"))
+	for name, want := range map[string]int{"new": catalog.LevelS3, "existing": catalog.LevelPages} {
+		rec, err := naming.Find(ctx, s.cat, name)
+		if ok(rec, err); ingest.LayoutOf(s.cat, rec).Level != want {
+			t.Errorf("%s would pass its pages on with another level than %d", name, want)
+		}
+	}
 	mustStop(t, s)
 }

@@ -57,7 +57,7 @@ func (b *Backend) clone(ctx context.Context, o *mediaset.Handle, rec catalog.Med
 		return catalog.Medium{}, fmt.Errorf("clone %q to %q: %w", r.Source, r.Name, atoll.ErrExist)
 	}
 	m := catalog.Medium{Name: r.Name, Kind: rec.Kind, Owner: cmp.Or(r.Owner, rec.Owner)}
-	err := settings.Clone(&m, o.Medium().Info(), settings.Settings{Cache: settings.CacheMode(r.Cache)}, r.Properties)
+	err := settings.Clone(&m, settings.WithBucketOf(o.Medium().Info(), rec), settings.Settings{Cache: settings.CacheMode(r.Cache)}, r.Properties)
 	if err != nil {
 		return catalog.Medium{}, err
 	}

@@ -13,6 +13,26 @@ func IsBucket(m catalog.Medium) bool {
 	return m.Kind == catalog.KindFS && m.Props[api.BucketProperty] == api.BucketOn
 }
 
+// HasBucketPages reports whether a file system or one of its versions may have the format of a bucket. Once that is
+// true it stays so, because the format outlasts the property.
+func HasBucketPages(m catalog.Medium) bool { return IsBucket(m) || WasBucket.Of(m) != "" }
+
+// NoteBucketPages makes HasBucketPages true.
+func NoteBucketPages(m *catalog.Medium) {
+	if !HasBucketPages(*m) {
+		WasBucket.Set(m, "true")
+	}
+}
+
+// WithBucketOf returns a record with what a newer one of the same medium says about being a bucket. The record
+// that an open medium keeps does not follow changes of properties.
+func WithBucketOf(m, newer catalog.Medium) catalog.Medium {
+	for _, key := range []string{api.BucketProperty, string(WasBucket)} {
+		setProp(&m, key, newer.Props[key])
+	}
+	return m
+}
+
 func checkBucket(value string) error {
 	if value != api.BucketOn {
 		return fmt.Errorf("property %s=%q: want %s, or no value: %w", api.BucketProperty, value, api.BucketOn, atoll.ErrInvalid)

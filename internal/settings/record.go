@@ -49,6 +49,9 @@ func create(m, parent *catalog.Medium, s Settings, props map[string]string) erro
 			return err
 		}
 	}
+	if parent != nil && HasBucketPages(*parent) {
+		NoteBucketPages(&next)
+	}
 	*m = next
 	return nil
 }
@@ -62,6 +65,9 @@ func Change(m *catalog.Medium, edit func(*Settings)) error {
 		if err := d.change(&next, &old, &s); err != nil {
 			return err
 		}
+	}
+	if HasBucketPages(*m) {
+		NoteBucketPages(&next)
 	}
 	*m = next
 	return nil
@@ -165,7 +171,7 @@ func setProp(m *catalog.Medium, key, value string) {
 }
 
 // State is the key of something that servers note in a record. Users neither see nor set it, and
-// clones do not inherit it.
+// clones inherit none but WasBucket.
 type State string
 
 // These are the declared states.
@@ -178,10 +184,11 @@ const (
 	Incomplete  State = reserved + "incomplete"   // A new medium is being restored; the text says from where.
 	Mirror      State = reserved + "mirror"       // The medium is read-only, as a member of the mirror of this name.
 	BucketRules State = reserved + "bucket.rules" // BucketRules has a bucket's policy, tags, and rules for CORS and expiry.
+	WasBucket   State = reserved + "bucket.was"   // The pages may be those of a bucket. See HasBucketPages.
 )
 
 func states() []State {
-	return []State{Staging, ImportLock, Kept, AdminLimits, Attachments, Incomplete, Mirror, BucketRules}
+	return []State{Staging, ImportLock, Kept, AdminLimits, Attachments, Incomplete, Mirror, BucketRules, WasBucket}
 }
 
 // Of returns the state's text in a record, empty if there is none.

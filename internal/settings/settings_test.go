@@ -157,7 +157,11 @@ func (x sample) checkChange(t *testing.T, kind catalog.MediumKind) {
 	if changed := x.of(Of(m)) == x.of(x.good); changed != (x.mutable == anytime) || changed != (err == nil) {
 		t.Errorf("after a change it is %v: %v", x.of(Of(m)), err)
 	}
-	if err := Change(&m, x.to(Settings{})); err != nil || x.of(Of(m)) != x.of(x.byDefault) || !maps.Equal(m.Props, before) || len(before) != 2 {
+	err = Change(&m, x.to(Settings{}))
+	if x.good.Bucket != "" {
+		WasBucket.Set(&m, "")
+	}
+	if err != nil || x.of(Of(m)) != x.of(x.byDefault) || !maps.Equal(m.Props, before) || len(before) != 2 {
 		t.Errorf("back at the default it is %v in %v: %v", x.of(Of(m)), m.Props, err)
 	}
 }
