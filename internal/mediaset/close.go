@@ -195,18 +195,25 @@ func (v *Set) OnWanted(release func()) {
 	v.mu.wanted = append(v.mu.wanted, release)
 }
 
+// askToLeave tells the users of a medium that have no client to release it. v.mu is held.
+func (v *Set) askToLeave(o *Handle) {
+	if o.leave != nil {
+		o.leave()
+	}
+	if o.movable > 0 && o.slot.reopen != nil {
+		for _, release := range v.mu.wanted {
+			release()
+		}
+	}
+}
+
 // CloseID closes a volume if it is open and has no user, and returns false if it has one. When it
 // returns true the volume is closed.
 func (v *Set) CloseID(ctx context.Context, id atoll.MediumID) bool {
 	v.mu.Lock()
 	o, old := v.mu.open[id], v.mu.ending[id]
-	if o != nil && o.leave != nil {
-		o.leave()
-	}
-	if o != nil && o.movable > 0 && o.slot.reopen != nil {
-		for _, release := range v.mu.wanted {
-			release()
-		}
+	if o != nil {
+		v.askToLeave(o)
 	}
 	v.mu.Unlock()
 	if o != nil {

@@ -27,3 +27,28 @@ func (v *Set) delayOf(id atoll.MediumID) <-chan struct{} {
 	}
 	return nil
 }
+
+// TryReserve makes Acquire wait until end is called, also once the medium is closed, if the caller is its only
+// user. What the caller then finds still holds when it removes the medium. If there are other users, TryReserve
+// asks those to leave that have no client, and returns false.
+func (o *Handle) TryReserve() (end func(), ok bool) {
+	v := o.set
+	resume := v.DelayOpening(o.id)
+	v.mu.Lock()
+	if ok = o.refs == 1 && o.Import() == nil && v.mu.open[o.id] == o; ok {
+		o.reserved = true
+	} else {
+		v.askToLeave(o)
+	}
+	v.mu.Unlock()
+	if !ok {
+		resume()
+		return nil, false
+	}
+	return func() {
+		v.mu.Lock()
+		o.reserved = false
+		v.mu.Unlock()
+		resume()
+	}, true
+}

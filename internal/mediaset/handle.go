@@ -35,6 +35,7 @@ type Handle struct {
 	movable   int        // movable counts the refs that can follow a handover.
 	idle      time.Time  // idle is when refs last fell to 0.
 	leave     func()     // leave cancels the work of Borrow. It is nil if none runs.
+	reserved  bool       // Acquire waits although the medium is open. See TryReserve.
 	unused    bool       // The medium is being closed because it was idle.
 	successor atoll.UUID // successor is the process that becomes the primary after the close.
 	swapped   bool       // The medium is reopened for a swap. This is set before Set.ended returns.

@@ -37,7 +37,7 @@ func (v *Set) Acquire(ctx context.Context, rec catalog.Medium) (*Handle, error) 
 			return nil, fmt.Errorf("open volume %q: the server is stopping: %w", rec.Name, atoll.ErrClosed)
 		}
 		o := v.mu.open[rec.ID]
-		if resumed := v.delayOf(rec.ID); o == nil && resumed != nil {
+		if resumed := v.delayOf(rec.ID); resumed != nil && (o == nil || o.reserved) {
 			v.mu.Unlock()
 			select {
 			case <-resumed:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	gateway "github.com/atollstore/atoll/internal/gateway/s3"
 	"github.com/atollstore/atoll/internal/mediaset"
 )
 
@@ -19,7 +20,8 @@ const (
 
 // expiry knows which buckets a pass has to visit besides those with lifecycle rules.
 type expiry struct {
-	wake chan struct{}
+	wake  chan struct{}
+	clock gateway.Clock // Only expireUntil uses it.
 
 	mu sync.Mutex
 	// used has the buckets that were opened here since the last pass. Others stay closed, so their abandoned uploads
@@ -87,8 +89,9 @@ func (f *Frontend) dueBuckets(ctx context.Context) map[string]bool {
 }
 
 func (f *Frontend) expire(ctx context.Context, names map[string]bool) {
+	f.expiry.clock.Read(time.Now())
 	for name := range names {
-		err := f.gateway.Expire(context.WithValue(ctx, upkeepKey{}, true), name, time.Now())
+		err := f.gateway.Expire(context.WithValue(ctx, upkeepKey{}, true), name, f.expiry.clock)
 		if err != nil && !errors.Is(err, atoll.ErrNotExist) && ctx.Err() == nil {
 			f.env.Log.Warn("expired objects not deleted; retrying in an hour", "bucket", name, "err", err)
 		}

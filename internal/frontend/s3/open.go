@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -15,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	gateway "github.com/atollstore/atoll/internal/gateway/s3"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/route"
@@ -23,7 +25,7 @@ import (
 const (
 	// openWait bounds one attempt to open a bucket.
 	openWait = 30 * time.Second
-	// drainWait is how long the deletion of a bucket waits for other requests.
+	// drainWait is how long the deletion of a bucket waits for its other users.
 	drainWait = 3 * time.Second
 	// maxIdlePeerConns is how many unused connections to another server are kept.
 	maxIdlePeerConns = 64
@@ -59,7 +61,9 @@ func (b backend) Open(ctx context.Context, key *gateway.Key, bucket gateway.Buck
 	}
 	origin, _ := ctx.Value(originKey{}).(string)
 	p.local.Open.CountRequest(origin, 0)
-	visit.Delete = func(ctx context.Context, check func() error) error { return b.delete(ctx, who, bucket, visit, check) }
+	visit.Delete = func(ctx context.Context, check func() error) error {
+		return b.delete(ctx, who, bucket, p.local.Open, visit, check)
+	}
 	return visit, nil
 }
 
@@ -100,17 +104,29 @@ func (b backend) openPlace(ctx context.Context, who auth.Principal, action auth.
 	return &place{local: local, files: files.Attach(fs.ClientOptions{})}, nil
 }
 
-// delete keeps other requests out while it checks and removes a bucket, so that none loses an acknowledged object.
-func (b backend) delete(ctx context.Context, who auth.Principal, bucket gateway.Bucket, visit gateway.Visit, check func() error) error {
+// delete keeps all other users out while it checks and removes a bucket, so that none loses an acknowledged write.
+func (b backend) delete(ctx context.Context, who auth.Principal, bucket gateway.Bucket, open *mediaset.Handle, visit gateway.Visit, check func() error) error {
+	if open == nil {
+		return fmt.Errorf("bucket %q is a mirror: %w", bucket.Name, atoll.ErrReadOnly)
+	}
 	others, end, err := b.places.exclude(bucket)
 	if err != nil {
 		return err
 	}
 	defer end()
-	for deadline := time.Now().Add(drainWait); others() > 0; {
-		if time.Now().After(deadline) || retry.Sleep(ctx, 10*time.Millisecond) != nil {
-			return fmt.Errorf("bucket %q has requests under way: %w", bucket.Name, atoll.ErrBusy)
+	for deadline := time.Now().Add(drainWait); ; {
+		if others() == 0 {
+			if end, ok := open.TryReserve(); ok {
+				defer end()
+				break
+			}
 		}
+		if time.Now().After(deadline) || retry.Sleep(ctx, 10*time.Millisecond) != nil {
+			return fmt.Errorf("bucket %q is in use by other requests, a mount or a task: %w", bucket.Name, atoll.ErrBusy)
+		}
+	}
+	if slices.ContainsFunc(open.State().Versions, func(v medium.Version) bool { return !v.Hidden() }) {
+		return gateway.ErrHasVersions
 	}
 	if err := check(); err != nil {
 		return err

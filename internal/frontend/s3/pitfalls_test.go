@@ -35,6 +35,7 @@ func TestProtocol(t *testing.T) {
 		"empty-directories": (*cluster).emptyDirectories, "mount-etags": (*cluster).mountETags, "late-conditions": (*cluster).lateConditions,
 		"whole-objects": (*cluster).wholeObjects, "shared-parts": (*cluster).sharedParts, "repeated-parts": (*cluster).repeatedParts,
 		"chunks": (*cluster).chunks, "part-checksums": (*cluster).partChecksums, "encodings": (*cluster).encodings, "leftovers": (*cluster).leftovers,
+		"kept-versions": (*cluster).keptVersions, "reserved": (*cluster).reserved, "ended-once": (*cluster).endedOnce, "former": (*cluster).former,
 
 		"limited-keys": (*cluster).limitedKeys, "signatures": (*cluster).signatures, "forms": (*cluster).forms, "public": (*cluster).public,
 		"unimplemented": (*cluster).unimplemented, "reads": (*cluster).reads, "copies": (*cluster).copies, "versions": (*cluster).versions,

@@ -17,6 +17,9 @@ const (
 	maxBuckets   = 10_000
 )
 
+// ErrHasVersions is what Visit.Delete returns for a bucket with versions, which S3 clients neither list nor delete.
+var ErrHasVersions = refuse(409, "BucketNotEmpty", `The bucket has versions, which would be deleted with it. "atoll versions" lists them.`)
+
 // Rules are what S3 clients have set for a bucket. label.go describes their stored form.
 type Rules struct {
 	Policy    string          `json:"policy,omitempty"`
@@ -108,7 +111,7 @@ func (q *request) createBucket() error {
 	return q.finish(http.StatusOK)
 }
 
-// deleteBucket refuses while there are files or keys. Empty directories and unfinished uploads go with the bucket.
+// deleteBucket refuses while there are files, keys or versions. Empty directories and unfinished uploads go with the bucket.
 func (q *request) deleteBucket() error {
 	w := &walker{store: q.store, ctx: q.ctx, visit: func(key string, o *fs.Object) error {
 		if o.IsDir() && o.Label == "" {

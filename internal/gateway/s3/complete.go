@@ -35,13 +35,14 @@ func (q *request) completeUpload() error {
 	if len(list.Parts) == 0 || len(list.Parts) > maxParts {
 		return errMalformedXML
 	}
+	release, err := q.store.claimUpload(q.ctx, q.query.Get("uploadId"))
+	if err != nil {
+		return err
+	}
+	defer release()
 	o, err := q.completed(list.Parts)
 	if err == errNoSuchUpload {
-		if o, err = q.assemble(list.Parts); err != nil {
-			if again, failed := q.completed(list.Parts); failed == nil { // A repetition of this request was faster.
-				o, err = again, nil
-			}
-		}
+		o, err = q.assemble(list.Parts)
 	}
 	if err == nil {
 		err = q.store.discardUpload(q.query.Get("uploadId"))

@@ -15,7 +15,8 @@
 //
 //	OB1  An upload is a file without a name until its length, signatures and checksums are
 //	     verified. Its conditions are checked in the step that gives it the name.
-//	OB2  No answer shows a change of objects that is not durable.
+//	OB2  No answer shows a change by S3 that is not durable, nor an entry of a file that is not. Data that
+//	     a mount has written and directories that it has renamed may show before it syncs them.
 //	OB3  An ETag without a dash is the MD5 of the content. Different contents have different ETags.
 //	OB4  A listing is in the byte order of whole keys, and has every key that exists throughout.
 //	OB5  A request for anything that is not implemented is refused before it changes anything.

@@ -30,6 +30,11 @@ func (q *request) forward() error {
 	if q.peer {
 		return errNotPrimary
 	}
+	if q.r.ContentLength < 0 { // The body may be empty, and then the primary acts without asking for it.
+		if err := q.body.readAhead(); err != nil {
+			return err
+		}
+	}
 	var connected atomic.Bool
 	ctx := httptrace.WithClientTrace(q.ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	out, err := http.NewRequestWithContext(ctx, q.r.Method, "", q.body.open())

@@ -141,7 +141,10 @@ func TestExpiry(t *testing.T) {
 		after            time.Duration
 		objects, uploads int
 	}{{day - time.Minute, 2, 2}, {2*day - time.Minute, 2, -1}, {3*day + time.Minute, 1, 1}, {abandonAfter + time.Minute, 1, 0}} {
-		no(t, g.Expire(t.Context(), "", time.Now().Add(step.after)))
+		var clock Clock
+		clock.Read(time.Now().Add(step.after))
+		clock.Read(time.Now().Add(step.after + clockDoubt))
+		no(t, g.Expire(t.Context(), "", clock))
 		uploads, err := s.firstUploads(listing{limit: maxPage}, "")
 		no(t, err)
 		if objects := s.listAll(t, listing{limit: maxPage}); len(objects) != step.objects || step.uploads >= 0 && len(uploads) != step.uploads {

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -15,12 +16,14 @@ import (
 )
 
 // An upload is a labelled directory in uploadsDir, named by its ID. It ends when it loses its label. Its parts are
-// files named by their numbers, so they count in quotas, and the last upload of a number wins.
+// files named by their numbers, so they count in the root's quota, and the last upload of a number wins.
 
 const (
 	maxParts = 10_000
 	// uploadIDLength is that of the time in 16 hexadecimal digits and 16 random characters.
 	uploadIDLength = 32
+	// claimWait is how long a request waits for another that is ending the same upload.
+	claimWait = 20 * time.Second
 )
 
 func uploadPath(id string) path  { return path{[]string{uploadsDir, id}, true} }
@@ -158,7 +161,22 @@ func (q *request) storePart(content *payload) (_ object, err error) {
 	return newObject(part)
 }
 
+// claimUpload makes the caller the only one who may end an upload, until release.
+func (s store) claimUpload(ctx context.Context, id string) (release func(), err error) {
+	wait, cancel := context.WithTimeout(ctx, claimWait)
+	defer cancel()
+	if release, err = s.Claim(wait, id); err != nil {
+		return nil, cmp.Or(ctx.Err(), error(errContended))
+	}
+	return release, nil
+}
+
 func (q *request) abortUpload() error {
+	release, err := q.store.claimUpload(q.ctx, q.query.Get("uploadId"))
+	if err != nil {
+		return err
+	}
+	defer release()
 	if _, err := q.findUpload(); err != nil {
 		return err
 	}
@@ -169,7 +187,7 @@ func (q *request) abortUpload() error {
 	return q.finish(http.StatusNoContent)
 }
 
-// discardUpload durably ends an upload and deletes its parts, also those that arrive meanwhile.
+// discardUpload durably ends an upload and deletes its parts, also those that arrive meanwhile. The caller has claimed it.
 func (s store) discardUpload(id string) error {
 	dirs, err := s.descend(uploadPath(id).names)
 	if err == nil {
