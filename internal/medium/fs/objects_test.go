@@ -79,10 +79,9 @@ func TestLabelsNeedSpace(t *testing.T) {
 	free.Store(0)
 	u.f.purse.next.Store(0)
 	edit := func(Object) (string, error) { return "label", nil }
-	_, another := u.Temp(Root, Make{})
 	_, published := u.Publish(t.Context(), temp.Ino, "label", Target{Dir: Root, Name: "k"})
-	if labelled := u.Relabel(file, true, edit); another != ErrNoSpace || published != ErrNoSpace || labelled != ErrNoSpace {
-		t.Errorf("Temp: %v; Publish: %v; Relabel: %v; want %v", another, published, labelled, ErrNoSpace)
+	if labelled := u.Relabel(file, true, edit); published != ErrNoSpace || labelled != ErrNoSpace {
+		t.Errorf("Publish: %v; Relabel: %v; want %v", published, labelled, ErrNoSpace)
 	}
 	no(t, u.Relabel(file, false, edit))
 }

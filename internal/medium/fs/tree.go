@@ -350,7 +350,7 @@ func (c *Client) Temp(parent uint64, m Make) (Attr, error) {
 		return Attr{}, err
 	}
 	defer f.release(dir)
-	if err := cmp.Or(f.forbid(dir, Immutable), f.purse.pay(1)); err != nil {
+	if err := f.forbid(dir, Immutable); err != nil {
 		return Attr{}, err
 	}
 	b := f.index.batch()
