@@ -23,6 +23,9 @@ import (
 //	list     headers and metadata: name (text), value (text)
 //	list     tags: key (text), value (text)
 //
+// A file system that is no bucket, but may have format 3 in its working state or a version, has the property atoll.bucket.was=true
+// in its record: a former bucket, its clones, and whatever has received a bucket's pages. Its copies and mirrors state level 6.
+//
 // A bucket's rules are JSON in the property atoll.bucket.rules of its record in the catalog:
 //
 //	policy      the bucket policy as it was sent
