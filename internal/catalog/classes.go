@@ -25,14 +25,11 @@ func CheckClass(name string) error {
 	switch {
 	case name == "" || len(name) > maxClassName || strings.Trim(name, letters+"-_") != "" || !strings.Contains(letters, name[:1]):
 		return fmt.Errorf("disk class %.40q: want 1 to %d lower-case letters, digits, - and _, as in ssd: %w", name, maxClassName, atoll.ErrInvalid)
-	case NoClass(name):
+	case atoll.NoClass(name):
 		return fmt.Errorf("disk class %q: the name is reserved: %w", name, atoll.ErrInvalid)
 	}
 	return nil
 }
-
-// NoClass reports whether a word is one by which users clear a class.
-func NoClass(word string) bool { return word == "any" || word == "none" || word == "auto" }
 
 // Classes says on which classes of disks a medium's data is kept.
 type Classes struct {

@@ -14,7 +14,6 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cli/client"
 )
 
@@ -67,7 +66,7 @@ func (o optionalDuration) Set(text string) error {
 
 // noteIgnoredClass warns if a server has not applied a class that it was asked for.
 func (a *App) noteIgnoredClass(asked, got string) {
-	if asked != "" && !catalog.NoClass(asked) && asked != got {
+	if asked != "" && !atoll.NoClass(asked) && asked != got {
 		fmt.Fprintf(a.Err, "warning: the server runs an older release, and ignored the class %s\n", client.Printable(asked))
 	}
 }

@@ -30,7 +30,7 @@ func (p *classParameters) set(key, value string) error {
 		p.coldAfter = durationpb.New(age)
 		return nil
 	}
-	if err := catalog.CheckClass(value); err != nil && !catalog.NoClass(value) {
+	if err := catalog.CheckClass(value); err != nil && !atoll.NoClass(value) {
 		return driver.Invalid("parameter %s: %v", key, err)
 	}
 	if key == "class" {
@@ -43,7 +43,7 @@ func (p *classParameters) set(key, value string) error {
 
 // named returns the class that a parameter names, or "" if it is absent or clears the class.
 func named(class *string) string {
-	if class == nil || catalog.NoClass(*class) {
+	if class == nil || atoll.NoClass(*class) {
 		return ""
 	}
 	return *class

@@ -153,7 +153,7 @@ var foreign = map[string][]string{
 	"github.com/hanwen/go-fuse":     {"internal/gateway/blockdev", "internal/gateway/fuse", "bench/files"},
 	"golang.org/x/net/webdav":       {"internal/gateway/http"},
 	"github.com/lima-vm":            {"internal/diskimage"},
-	"github.com/minio":              {"internal/remote/objstore", "bench"},
+	"github.com/minio":              {"internal/remote/objstore", "bench", "e2e/chaos"},
 	"filippo.io/age":                {"internal/remote"},
 	"github.com/spf13/cobra":        {"internal/cli", "internal/cli/client", "internal/cli/rbd", "internal/cli/curve", "cmd/atoll"},
 }

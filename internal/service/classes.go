@@ -18,7 +18,7 @@ import (
 
 // className returns the class that a request names, or "" for a word that clears one.
 func className(word string) string {
-	if catalog.NoClass(word) {
+	if atoll.NoClass(word) {
 		return ""
 	}
 	return word
