@@ -70,7 +70,7 @@ func catUsers(t *testing.T, p pair) {
 	if l := list(); l != "root:true zoe:false" {
 		t.Errorf("users: %s", l)
 	}
-	for _, bad := range []string{"", "a/b", "a@b", "a\n", "cur"} {
+	for _, bad := range []string{"", "a/b", "a@@b", "a@", "a\n", "cur"} {
 		_, err := p.a.CreateUser(p.ctx, User{Name: bad})
 		wantErr(t, err, atoll.ErrInvalid)
 	}

@@ -34,7 +34,7 @@ func addClassChangeFlags(cmd *cobra.Command, req *atollv1.SetRedundancyRequest) 
 func addColdAfterFlag(cmd *cobra.Command, to **durationpb.Duration) {
 	const name = "cold-after"
 	age := new(time.Duration)
-	client.DurationVar(cmd.Flags(), age, name, 0, "age at which sealed data goes to the cold class, such as 7d; 0 is at once")
+	client.DurationVar(cmd.Flags(), age, name, 0, "age at which sealed data goes to the cold class, such as 7d; 0 is immediately")
 	f := cmd.Flags().Lookup(name)
 	f.Value = optionalDuration{f.Value, age, to}
 }

@@ -33,7 +33,6 @@ type classCluster struct {
 
 // newClassCluster starts a server with so many fast nodes, followed by so many slow ones.
 func newClassCluster(t *testing.T, fast, slow int, args ...string) *classCluster {
-	tiertest.Extended(t)
 	t.Parallel()
 	dir := testDir(t)
 	args = append([]string{"--disk-limit", "256M", "--repair-after", "1s"}, args...)
@@ -183,6 +182,7 @@ func (c *classCluster) info(name string) *atollv1.Volume {
 
 // A medium's segments are on its class, follow a change of it, and stay there through a restart. Its clone inherits it.
 func TestClassOfAMedium(t *testing.T) {
+	tiertest.Extended(t)
 	c := newClassCluster(t, 3, 4)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast"}, 6)
 	c.await("v", 18, -1)
@@ -209,6 +209,7 @@ func TestClassOfAMedium(t *testing.T) {
 
 // Data goes to the cold class at its age and no sooner, also while the medium is closed. The map stays.
 func TestColdClassByAge(t *testing.T) {
+	tiertest.Extended(t)
 	c := newClassCluster(t, 3, 3, "--repair-after", "1h")
 	c.fill(&atollv1.CreateVolumeRequest{Name: "young", DiskClass: "fast", ColdClass: "slow", ColdAfter: durationpb.New(time.Hour)}, 6)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "old", DiskClass: "fast", ColdClass: "slow", ColdAfter: durationpb.New(time.Second)}, 6)
@@ -242,6 +243,7 @@ func TestColdClassByAge(t *testing.T) {
 // Shards go to the cold class, and the map of a volume can be read without it. While that class is
 // missing, sealed data keeps its replicas.
 func TestColdClassWithErasureCoding(t *testing.T) {
+	tiertest.Extended(t)
 	c := newClassCluster(t, 3, 4, "--repair-after", "1h")
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", Redundancy: "ec=2+2"}, 8)
 	recode(t, c.Server, "v")
@@ -267,6 +269,7 @@ func TestColdClassWithErasureCoding(t *testing.T) {
 
 // Repair stays in the class while it can, then keeps the redundancy in another, and returns.
 func TestRepairByClass(t *testing.T) {
+	tiertest.Extended(t)
 	c := newClassCluster(t, 4, 3)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast"}, 4)
 	c.close("v")
@@ -301,6 +304,7 @@ func TestRepairByClass(t *testing.T) {
 
 // The data of a closed medium leaves nodes that get another class, even all of them.
 func TestRelabelledNodes(t *testing.T) {
+	tiertest.Extended(t)
 	c := newClassCluster(t, 3, 3)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "f", DiskClass: "fast"}, 4)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "s", DiskClass: "slow"}, 4)
@@ -320,6 +324,7 @@ func TestRelabelledNodes(t *testing.T) {
 
 // A full class refuses its own media by name, and no others. A cold class takes data early instead.
 func TestFullClass(t *testing.T) {
+	tiertest.Extended(t)
 	c := newClassCluster(t, 3, 9, "--disk-limit", "64M", "--repair-after", "1h")
 	write := func(dev nbd.Device, mib int) error {
 		b := host.Alloc(1 << 20)
@@ -359,6 +364,7 @@ func TestFullClass(t *testing.T) {
 }
 
 func TestClassRefusals(t *testing.T) {
+	tiertest.Extended(t)
 	c := newClassCluster(t, 2, 3)
 	hour := durationpb.New(time.Hour)
 	for say, r := range map[string]*atollv1.CreateVolumeRequest{
@@ -417,6 +423,7 @@ func TestClassesNeedTheFormatLevel(t *testing.T) {
 
 // A restore keeps the classes of its copy where the cluster has them, and otherwise says that it does not.
 func TestRestoreWithClasses(t *testing.T) {
+	tiertest.Extended(t)
 	c := newClassCluster(t, 3, 3)
 	b, ctx, must := c.control, t.Context(), succeeds(t)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast", ColdClass: "slow", ColdAfter: durationpb.New(time.Hour)}, 2)
