@@ -248,7 +248,7 @@ volume is next opened.
 
 With --class, new writes go to the nodes of that disk class, and existing data
 follows in the background. With --cold-class, sealed data goes on to a second
-class: at once, or at the age that --cold-after gives.`,
+class: immediately, or at the age that --cold-after gives.`,
 		Example: "  atoll volume set disk1 --redundancy ec=2+1\n  atoll volume set disk1 --redundancy replicas=3\n  atoll volume set disk1 --class ssd --cold-class hdd --cold-after 7d",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
