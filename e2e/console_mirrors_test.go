@@ -35,5 +35,6 @@ func consoleMirrors(b *browser) {
 	b.click("Resync…")
 	b.submit("Resync")
 	b.see("versions diverged-", "Sync now")
+	b.s.atoll("mirror", "sync", "shop") // The resync goes on in the background.
 	b.s.sameVolume(east, "mirrored-disk")
 }

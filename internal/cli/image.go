@@ -186,6 +186,23 @@ func (m *Image) Open(ctx context.Context, version string) (transfer.State, error
 	if err != nil {
 		return nil, err
 	}
+	for try := 1; ; try++ {
+		s, err := m.open(ctx, vol, version)
+		if err == nil || version != "" || vol.Mirror == "" || try == mirrorTries {
+			return s, err
+		}
+		now, failed := m.Volume(ctx)
+		if failed != nil || now.MirrorVersion == vol.MirrorVersion {
+			return nil, err
+		}
+		vol = now
+	}
+}
+
+// mirrorTries is how often Open tries, because a mirror removes its version as soon as the next has arrived.
+const mirrorTries = 5
+
+func (m *Image) open(ctx context.Context, vol *atollv1.Volume, version string) (_ transfer.State, err error) {
 	s := &state{c: m.C, name: m.Name}
 	if version == "" && vol.Mirror != "" {
 		if s.v, err = m.mirrorVersion(ctx, vol); err != nil {
