@@ -83,6 +83,9 @@ type NodeReport struct {
 	Other int64 `json:"other,omitempty"`
 }
 
+// Held returns the bytes of the node's own files. From a server that does not report Other, it is all that the disk holds.
+func (r NodeReport) Held() int64 { return r.Total - r.Free - r.Other }
+
 // Scrub is how far a node is with verifying its copies in turn.
 type Scrub struct {
 	Begun    time.Time `json:"begun,omitzero"`     // this round; zero between rounds

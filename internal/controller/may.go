@@ -75,7 +75,7 @@ func mayLeave(st *catalog.State, ids []atoll.NodeID) error {
 	others := 0
 	for _, n := range st.Nodes {
 		if leaves(n.ID) {
-			used += n.Report.Total - n.Report.Free - n.Report.Stray
+			used += n.Report.Held() - n.Report.Stray
 		} else if takes(n) {
 			others++
 			free += n.Report.Free

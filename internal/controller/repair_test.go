@@ -343,6 +343,10 @@ func TestMayDrainAndRemove(t *testing.T) {
 	if err := MayDrain(st, 3, 0); !errors.Is(err, atoll.ErrNoSpace) {
 		t.Errorf("drain without room: %v", err)
 	}
+	change(st, 3, func(n *catalog.Node) { n.Report.Other = n.Report.Total - n.Report.Free - 200 })
+	if err := MayDrain(st, 3, 0); err != nil {
+		t.Errorf("drain a node with little data, on a disk that other files fill: %v", err)
+	}
 }
 
 // A node that hangs or fails is replaced in its sets for good: placement does not

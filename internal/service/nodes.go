@@ -172,7 +172,7 @@ func scrubbed(st *catalog.State) *atollv1.Scrub {
 		out.Damaged, out.Repaired = out.Damaged+r.Damaged, out.Repaired+r.Repaired
 		if !r.Begun.IsZero() {
 			out.Nodes++
-			out.Bytes, out.OfBytes = out.Bytes+r.Bytes, out.OfBytes+n.Report.Total-n.Report.Free
+			out.Bytes, out.OfBytes = out.Bytes+r.Bytes, out.OfBytes+n.Report.Held()
 		}
 		if never = never || r.Whole.IsZero(); oldest.IsZero() || r.Whole.Before(oldest) {
 			oldest = r.Whole
