@@ -28,7 +28,7 @@ func (s *Frontend) serveLocations(ctx context.Context, conn net.Conn) {
 		limited, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 		found, _ := s.cfg.Volumes.Locate(limited, origin, r) // A refusal has no extents.
 		cancel()
-		answer = appendLocated(answer[:0], found)
+		answer = found.AppendTo(answer[:0])
 		_ = conn.SetWriteDeadline(time.Now().Add(atoll.RequestTimeout)) // The write reports a closed connection.
 		if _, err := conn.Write(answer); err != nil {
 			return
@@ -63,5 +63,5 @@ func (l *locator) locate(r export.LocateRequest) (found volume.Located, err erro
 	if err != nil {
 		return found, err
 	}
-	return readLocated(l.conn, r.Pages)
+	return volume.ReadLocated(l.conn, r.Pages)
 }

@@ -7,8 +7,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
-	"github.com/atollstore/atoll/internal/medium"
-	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
 // A gateway asks a volume's primary where a range is stored, to read it from its own replica. The
@@ -28,7 +26,6 @@ const (
 
 	maxLocatePages     = 2048
 	locateRequestBytes = 44
-	extentBytes        = 24
 )
 
 func appendLocateRequest(p []byte, r export.LocateRequest) []byte {
@@ -51,50 +48,4 @@ func readLocateRequest(in io.Reader) (export.LocateRequest, error) {
 		return r, fmt.Errorf("locate %d pages at %d: %w", r.Pages, r.Off, atoll.ErrInvalid)
 	}
 	return r, nil
-}
-
-func appendLocated(p []byte, l volume.Located) []byte {
-	be := binary.BigEndian
-	p = be.AppendUint32(p, uint32(len(l.Extents)))
-	for _, e := range l.Extents {
-		p = be.AppendUint64(p, uint64(e.Segment.Medium))
-		p = be.AppendUint32(be.AppendUint32(p, uint32(e.Segment.Ordinal)), uint32(e.Segment.Copyset))
-		p = be.AppendUint32(be.AppendUint32(p, uint32(e.Block)), uint32(e.Blocks))
-	}
-	for _, check := range l.Checks {
-		p = be.AppendUint16(p, check)
-	}
-	return p
-}
-
-// readLocated reads the answer to a request for some pages. It has no extents, or they cover those pages exactly.
-func readLocated(in io.Reader, pages uint32) (l volume.Located, err error) {
-	be := binary.BigEndian
-	var count uint32
-	if err := binary.Read(in, be, &count); err != nil || count == 0 {
-		return l, err
-	}
-	if count > pages {
-		return l, fmt.Errorf("%d extents for %d pages: %w", count, pages, atoll.ErrCorrupt)
-	}
-	p := make([]byte, count*extentBytes+2*pages)
-	if _, err := io.ReadFull(in, p); err != nil {
-		return l, err
-	}
-	var covered uint64
-	for range count {
-		e := medium.Extent{
-			Segment: atoll.SegmentID{Medium: atoll.MediumID(be.Uint64(p)), Ordinal: atoll.Ordinal(be.Uint32(p[8:])), Copyset: atoll.CopysetID(be.Uint32(p[12:]))},
-			Block:   atoll.BlockNo(be.Uint32(p[16:])), Blocks: atoll.BlockNo(be.Uint32(p[20:])),
-		}
-		l.Extents, covered, p = append(l.Extents, e), covered+uint64(e.Blocks), p[extentBytes:]
-	}
-	if covered != uint64(pages) {
-		return volume.Located{}, fmt.Errorf("extents of %d blocks for %d pages: %w", covered, pages, atoll.ErrCorrupt)
-	}
-	l.Checks = make([]uint16, pages)
-	for i := range l.Checks {
-		l.Checks[i] = be.Uint16(p[2*i:])
-	}
-	return l, nil
 }

@@ -37,10 +37,10 @@ func TestLocateGolden(t *testing.T) {
 		Extents: []medium.Extent{{Segment: atoll.SegmentID{Medium: 1, Ordinal: 5, Copyset: 6}, Block: 7, Blocks: 2}, {Blocks: 1}},
 		Checks:  []uint16{0xabcd, 0x1234, 0},
 	}
-	if got, err := readLocated(in, r.Pages); err != nil || !reflect.DeepEqual(got, want) {
+	if got, err := volume.ReadLocated(in, r.Pages); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("answer %+v, %v", got, err)
 	}
-	if _, err := readLocated(bytes.NewReader(appendLocated(nil, want)), 2); err == nil {
+	if _, err := volume.ReadLocated(bytes.NewReader(want.AppendTo(nil)), 2); err == nil {
 		t.Error("an answer for more pages than were asked for is accepted")
 	}
 }
@@ -53,8 +53,8 @@ func FuzzLocate(f *testing.F) {
 		if err != nil {
 			return
 		}
-		l, err := readLocated(in, r.Pages)
-		if again := appendLocated(appendLocateRequest(nil, r), l); err == nil && !bytes.Equal(again, p[:len(p)-in.Len()]) {
+		l, err := volume.ReadLocated(in, r.Pages)
+		if again := l.AppendTo(appendLocateRequest(nil, r)); err == nil && !bytes.Equal(again, p[:len(p)-in.Len()]) {
 			t.Errorf("%x is encoded again as %x", p, again)
 		}
 	})

@@ -61,6 +61,9 @@ func (b backend) Open(ctx context.Context, key *gateway.Key, bucket gateway.Buck
 	}
 	origin, _ := ctx.Value(originKey{}).(string)
 	p.local.Open.CountRequest(origin, 0)
+	if p.local.Open != nil {
+		visit.Locator = p.local.Open.Medium().Locate
+	}
 	visit.Delete = func(ctx context.Context, check func() error) error {
 		return b.delete(ctx, who, bucket, p.local.Open, visit, check)
 	}

@@ -18,6 +18,7 @@ import (
 	gateway "github.com/atollstore/atoll/internal/gateway/s3"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/stream"
 )
 
 // ALPN names the S3 gateway among servers. The protocol is HTTP/1.1.
@@ -35,6 +36,7 @@ type Config struct {
 	Addr    string   // Addr is the address for clients. Empty or "none" disables it.
 	Domains []string // Domains are those whose subdomains name buckets.
 	Keys    *crypt.Keyring
+	Nodes   *stream.Nodes // Nodes reads the replicas of large objects.
 }
 
 // Frontend serves buckets over S3.
@@ -71,7 +73,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	f.places.init()
 	f.expiry.init()
 	f.gateway = gateway.New(gateway.Options{
-		Backend: backend{f}, Domains: f.cfg.Domains, Memory: env.Memory.Share(budget.HTTP), Log: env.Log,
+		Backend: backend{f}, Domains: f.cfg.Domains, Memory: env.Memory.Share(budget.HTTP), Nodes: f.cfg.Nodes, Log: env.Log,
 	})
 	var public *listen.Listener
 	if env.Gateway && f.cfg.Addr != "" && f.cfg.Addr != "none" {

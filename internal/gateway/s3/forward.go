@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"strconv"
 	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -21,6 +23,8 @@ const (
 	headerKey = "Atoll-S3-Key"
 	// headerLabel has the source's label in the answer to such a read, in base64.
 	headerLabel = "Atoll-S3-Label"
+	// headerLocate offers to take locations in place of data, and headerStatus has the status of such an answer.
+	headerLocate, headerStatus = "Atoll-S3-Locate", "Atoll-S3-Status"
 )
 
 var errNotPrimary = fmt.Errorf("the bucket has another primary: %w", atoll.ErrUnavailable)
@@ -35,8 +39,8 @@ func (q *request) forward() error {
 			return err
 		}
 	}
-	var connected atomic.Bool
-	ctx := httptrace.WithClientTrace(q.ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
+	var conn atomic.Pointer[net.Conn]
+	ctx := httptrace.WithClientTrace(q.ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn.Store(&got.Conn) }})
 	out, err := http.NewRequestWithContext(ctx, q.r.Method, "", q.body.open())
 	if err != nil {
 		return err
@@ -46,6 +50,9 @@ func (q *request) forward() error {
 	if q.virtualHost {
 		out.Header.Set(headerBucket, q.bucketName)
 	}
+	if q.r.Method == http.MethodGet && q.body.complete {
+		out.Header.Set(headerLocate, locateProtocol)
+	}
 	if q.body.complete {
 		out.ContentLength = int64(len(q.body.head))
 	} else {
@@ -53,17 +60,32 @@ func (q *request) forward() error {
 	}
 	resp, err := q.visit.Primary.RoundTrip(out)
 	if err != nil {
-		q.committed = q.op.writes && connected.Load() && (q.body.complete || !q.body.rewind())
+		q.committed = q.op.writes && conn.Load() != nil && (q.body.complete || !q.body.rewind())
 		return fmt.Errorf("forward to the bucket's primary: %v: %w", err, atoll.ErrUnreachable)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusMisdirectedRequest {
 		return errNotPrimary
 	}
-	resp.Header.Del("Connection")
+	status, located := resp.StatusCode, resp.StatusCode == http.StatusSwitchingProtocols
+	if located {
+		if status, _ = strconv.Atoi(resp.Header.Get(headerStatus)); status != http.StatusOK && status != http.StatusPartialContent {
+			return fmt.Errorf("the bucket's primary has locations for the status %d: %w", status, atoll.ErrCorrupt)
+		}
+	}
+	for _, name := range []string{"Connection", "Upgrade", headerStatus} {
+		resp.Header.Del(name)
+	}
 	maps.Copy(q.w.Header(), resp.Header)
-	q.begin(resp.StatusCode)
+	if q.begin(status); located {
+		return q.relayPieces(resp, *conn.Load())
+	}
 	return q.relay(resp)
+}
+
+// lostPrimary describes a failure after the primary has begun to answer.
+func (q *request) lostPrimary(err error) error {
+	return fmt.Errorf("read from the bucket's primary: %v: %w", err, cmp.Or(q.ctx.Err(), atoll.ErrUnreachable))
 }
 
 // relay copies the body of the primary's answer. One of unknown length is kept alive by white space, which must not wait here.
@@ -83,7 +105,7 @@ func (q *request) relay(resp *http.Response) error {
 			return failed
 		}
 		if err != nil {
-			return fmt.Errorf("read from the bucket's primary: %v: %w", err, cmp.Or(q.ctx.Err(), atoll.ErrUnreachable))
+			return q.lostPrimary(err)
 		}
 	}
 }

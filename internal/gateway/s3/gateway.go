@@ -10,7 +10,9 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/stream"
 )
 
 const (
@@ -45,6 +47,8 @@ type Bucket struct {
 type Visit struct {
 	// Files is a client without the option Hold, which other requests may share.
 	Files *fs.Client
+	// Locator, unless nil, finds the blocks of Files for other servers.
+	Locator volume.Locator
 	// Primary sends a request to ServePeer at the bucket's primary.
 	Primary http.RoundTripper
 	// Leave ends the visit. stale says that the bucket may be elsewhere by now.
@@ -79,7 +83,9 @@ type Options struct {
 	Domains []string
 	// Memory is for the buffers of requests.
 	Memory *budget.Share
-	Log    *slog.Logger
+	// Nodes reads the data of large objects whose primary is another server.
+	Nodes *stream.Nodes
+	Log   *slog.Logger
 }
 
 // Gateway answers S3 requests.
@@ -96,7 +102,7 @@ func New(o Options) *Gateway {
 
 // ServeHTTP answers a client.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	for _, name := range []string{headerBucket, headerKey} {
+	for _, name := range []string{headerBucket, headerKey, headerLocate} {
 		r.Header.Del(name)
 	}
 	q := g.newRequest(w, r, false)

@@ -106,27 +106,28 @@ func (q *request) getObject() error {
 	if q.r.Method == http.MethodHead {
 		content.size = 0
 	}
+	if p := q.firstPiece(content); p.runs != nil {
+		return q.sendPieces(q.describeSpan(o, s, partial), content, p)
+	}
 	buf, release := q.buffer(content.size)
 	defer release()
 	n, err := content.Read(buf) // Until the answer begins, a failure can be retried.
 	if err != nil && err != io.EOF {
 		return err
 	}
+	q.begin(q.describeSpan(o, s, partial))
+	return content.copyTo(q.write, buf, n)
+}
+
+// describeSpan sets the headers of an answer with some bytes of an object, and returns its status.
+func (q *request) describeSpan(o object, s span, partial bool) (status int) {
 	q.describeObject(o, s.size == o.Size)
-	status, h := http.StatusOK, q.w.Header()
-	if h.Set("Content-Length", strconv.FormatInt(s.size, 10)); partial {
-		status = http.StatusPartialContent
-		h.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", s.off, s.off+s.size-1, o.Size))
+	h := q.w.Header()
+	if h.Set("Content-Length", strconv.FormatInt(s.size, 10)); !partial {
+		return http.StatusOK
 	}
-	for q.begin(status); err == nil; n, err = content.Read(buf) {
-		if err := q.write(buf[:n]); err != nil {
-			return err
-		}
-	}
-	if err == io.EOF {
-		return nil
-	}
-	return err
+	h.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", s.off, s.off+s.size-1, o.Size))
+	return http.StatusPartialContent
 }
 
 // describeObject sets the headers of an object. whole says that the answer has all of its content.
@@ -194,8 +195,23 @@ func (f *fileReader) Read(p []byte) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	f.off, f.size = f.off+int64(n), f.size-int64(n)
+	f.skip(n)
 	return n, nil
+}
+
+func (f *fileReader) skip(n int) { f.off, f.size = f.off+int64(n), f.size-int64(n) }
+
+// copyTo writes the n bytes that buf has, and then all the rest.
+func (f *fileReader) copyTo(write func([]byte) error, buf []byte, n int) (err error) {
+	for ; err == nil; n, err = f.Read(buf) {
+		if err := write(buf[:n]); err != nil {
+			return err
+		}
+	}
+	if err == io.EOF {
+		return nil
+	}
+	return err
 }
 
 // unchanged returns errChanged if a file's content is no longer that of o.

@@ -11,6 +11,7 @@ import (
 type metrics struct {
 	requests, seconds *prometheus.CounterVec
 	received, sent    prometheus.Counter
+	replicaRead       prometheus.Counter
 }
 
 func newMetrics() *metrics {
@@ -22,6 +23,8 @@ func newMetrics() *metrics {
 		seconds:  prometheus.NewCounterVec(options("request_seconds_total", "Time spent on these requests."), []string{"op"}),
 		received: prometheus.NewCounter(options("received_bytes_total", "Bytes in the bodies of these requests.")),
 		sent:     prometheus.NewCounter(options("sent_bytes_total", "Bytes in the bodies of their answers.")),
+
+		replicaRead: prometheus.NewCounter(options("replica_read_bytes_total", "Bytes of objects that this server has read from nodes, at the locations that another primary gave.")),
 	}
 	m.requests.WithLabelValues("GetObject", "200") // Dashboards find the series before the first request.
 	m.seconds.WithLabelValues("GetObject")
@@ -37,5 +40,5 @@ func (m *metrics) count(q *request) {
 
 // Collectors returns the gateway's metrics.
 func (g *Gateway) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{g.metrics.requests, g.metrics.seconds, g.metrics.received, g.metrics.sent}
+	return []prometheus.Collector{g.metrics.requests, g.metrics.seconds, g.metrics.received, g.metrics.sent, g.metrics.replicaRead}
 }
