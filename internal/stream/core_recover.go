@@ -89,6 +89,7 @@ func (r *recoverCore) decide() (bool, error) {
 	if r.decided {
 		return true, nil
 	}
+	r.dropShorterSealed()
 	count, clean, silent := 0, 0, 0
 	for i := range r.nodes {
 		if r.copies[i].state == copySilent {
@@ -117,6 +118,19 @@ func (r *recoverCore) decide() (bool, error) {
 	return true, nil
 }
 
+// dropShorterSealed counts a replica as failed if another is sealed at a greater length. Two recoveries that
+// were both interrupted can leave that. Neither has decided anything, and each length has all that was acknowledged.
+func (r *recoverCore) dropShorterSealed() {
+	sealed := func(i int) bool { return r.evidence(i) && r.copies[i].tail.Sealed }
+	for i := range r.nodes {
+		for j := range r.nodes {
+			if sealed(i) && sealed(j) && r.lengthOf(i) < r.lengthOf(j) {
+				r.failed(i, fmt.Errorf("it is sealed at %d, and another replica at %d: %w", r.lengthOf(i), r.lengthOf(j), atoll.ErrSealed))
+			}
+		}
+	}
+}
+
 // enough is R1.
 func (r *recoverCore) enough(count, clean int) bool {
 	return count == len(r.nodes) || count >= 2 || count == 1 && (clean == 1 || r.forced) && r.waited
@@ -141,9 +155,6 @@ func (r *recoverCore) choose() error {
 		}
 		if t.Sealed != best.Sealed {
 			better = t.Sealed
-		} else if t.Sealed && t.Length != best.Length {
-			return fmt.Errorf("recover segment %v: sealed at %d on node %v and at %d on node %v: %w",
-				r.seg, best.Length, r.nodes[r.source], t.Length, r.nodes[i], atoll.ErrCorrupt)
 		}
 		if better {
 			r.source, r.length = i, r.lengthOf(i)

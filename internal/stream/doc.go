@@ -42,7 +42,7 @@
 //	   tentative segment. Such a segment takes no batch until the catalog has
 //	   recorded that all of its replicas exist.
 //	R2 The sealed length is the longest among the evidence, unless a copy is
-//	   sealed already: that length stands.
+//	   sealed already: that length stands, and of several the longest.
 //	R3 A copy that is not known to hold the whole sealed length is listed as
 //	   unverified until Complete has seen to it.
 //
