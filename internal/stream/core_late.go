@@ -70,8 +70,8 @@ func (c *writerCore) lateAppends() {
 			if missing&bit == 0 {
 				continue
 			}
-			if b.durable != 0 && b.overdue&bit == 0 {
-				b.overdue |= bit
+			if b.durable != 0 && b.sent >= c.struck[i] { // One stall counts once, however many batches wait behind it.
+				c.struck[i] = c.awake
 				c.strikes[i]++
 				if c.strikes[i] == 1 && c.next != nil && slices.Contains(c.next.nodes, node) {
 					c.abandonNext() // have another ready when the worst comes

@@ -61,12 +61,13 @@ type writerCore struct {
 	firstNo  uint64                 // number of the oldest batch on its way
 	inflight int
 	latency  latencies
-	strikes  [atoll.MaxCopies]int // overdue batches of the current segment's copies
-	forgiven time.Duration        // when strikes were halved last
-	failed   []failure            // latest failures of nodes
-	failures int                  // ever
-	tries    int                  // to get a segment, without success
-	setbacks int                  // see patient
+	strikes  [atoll.MaxCopies]int           // overdue batches of the current segment's copies
+	struck   [atoll.MaxCopies]time.Duration // Each replica got its last strike then.
+	forgiven time.Duration                  // when strikes were halved last
+	failed   []failure                      // latest failures of nodes
+	failures int                            // ever
+	tries    int                            // to get a segment, without success
+	setbacks int                            // see patient
 	retryAt  time.Duration
 	lastErr  error // why there is no segment
 	lastUse  time.Duration
@@ -127,7 +128,6 @@ type coreBatch struct {
 	end        atoll.BlockNo
 	sent       time.Duration // awake
 	durable    uint8         // copies that have it
-	overdue    uint8         // copies counted as late
 	firstAfter time.Duration
 }
 
