@@ -18,7 +18,7 @@ import (
 //   - with one piece of evidence go on only after that time and only if it is
 //     Clean, or Absent for a tentative segment, unless the segment has no other copy;
 //     An operator's word (forced) takes the place of "Clean";
-//   - the longest evidence is the length, unless a copy is sealed already;
+//   - the longest evidence is the length, unless a copy is sealed already: then the longest sealed one;
 //   - complete the other copies with evidence, seal, and list the rest as
 //     unverified. Copies that fail in this do not count as evidence any more,
 //     and what is left must still suffice.

@@ -61,7 +61,7 @@ type writerCore struct {
 	firstNo  uint64                 // number of the oldest batch on its way
 	inflight int
 	latency  latencies
-	strikes  [atoll.MaxCopies]int           // overdue batches of the current segment's copies
+	strikes  [atoll.MaxCopies]int           // stalls of the current segment's copies
 	struck   [atoll.MaxCopies]time.Duration // Each replica got its last strike then.
 	forgiven time.Duration                  // when strikes were halved last
 	failed   []failure                      // latest failures of nodes
