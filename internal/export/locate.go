@@ -2,12 +2,9 @@ package export
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/qos"
 )
@@ -28,11 +25,8 @@ func (s *Service) Locate(ctx context.Context, origin string, r LocateRequest) (v
 	if h == nil || Of(h).quota.Throttle().Limits() != (qos.Limits{}) {
 		return volume.Located{}, false
 	}
-	begun, st, bytes := time.Now(), s.cat.State(), int64(r.Pages)*atoll.BlockSize
-	found, ok := h.Volume().Locate(ctx, r.Off, bytes, func(o atoll.Ordinal, block, n atoll.BlockNo) (medium.Extent, bool) {
-		e, ok := h.Medium().Locate(o, block, n)
-		return e, ok && hasReplica(st, origin, e.Segment.Copyset)
-	})
+	begun, bytes := time.Now(), int64(r.Pages)*atoll.BlockSize
+	found, ok := h.Volume().Locate(ctx, r.Off, bytes, h.LocatorFor(s.cat.State(), origin))
 	// A fence and an import wait for the connection's end, so one that outlives the lookup has seen nothing after them.
 	if c := Of(h).attached.find(r.Attachment); !ok || c == nil || c.Generation != r.Generation {
 		return volume.Located{}, false
@@ -40,11 +34,4 @@ func (s *Service) Locate(ctx context.Context, origin string, r LocateRequest) (v
 	h.CountRequest(origin, int(bytes))
 	s.stats.Times().Read.Observe(time.Since(begun).Seconds())
 	return found, true
-}
-
-// hasReplica reports whether a server runs a member of a copyset.
-func hasReplica(st *catalog.State, member string, set atoll.CopysetID) bool {
-	return slices.ContainsFunc(st.Copysets[set].Nodes, func(id atoll.NodeID) bool {
-		return st.Nodes[id].Up && st.Processes[st.Nodes[id].Process].Member == member
-	})
 }

@@ -61,8 +61,8 @@ func (b backend) Open(ctx context.Context, key *gateway.Key, bucket gateway.Buck
 	}
 	origin, _ := ctx.Value(originKey{}).(string)
 	p.local.Open.CountRequest(origin, 0)
-	if p.local.Open != nil {
-		visit.Locator = p.local.Open.Medium().Locate
+	if p.local.Open != nil && origin != "" {
+		visit.Locator = p.local.Open.LocatorFor(b.env.Catalog.State(), origin)
 	}
 	visit.Delete = func(ctx context.Context, check func() error) error {
 		return b.delete(ctx, who, bucket, p.local.Open, visit, check)

@@ -21,7 +21,7 @@ func randomText(size int) string {
 	return string(p)
 }
 
-// fromReplicas returns how many bytes the gateway reads from nodes during a call.
+// fromReplicas returns how many bytes the gateway reads from its replica during a call.
 func (c *cluster) fromReplicas(t *testing.T, during func()) int {
 	metric := func() int {
 		m := regexp.MustCompile("\natoll_s3_replica_read_bytes_total (.*)").FindStringSubmatch(clienttest.Get(t, c.gateway, "/metrics"))
@@ -38,6 +38,8 @@ func TestLargeReadsAtAnotherServer(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
 	c := startCluster(t)
+	c.primary, c.gateway = c.gateway, c.primary // The gateway has the only replica.
+	c.alice = c.alice.at(c.gateway)
 	b, content := c.bucket(t, "large"), randomText(24<<20+100)
 	b.want(200, "PUT", "k", content, "X-Amz-Meta-Colour", "blue")
 	if rec, err := c.primary.Env().Catalog.MediumByName(t.Context(), "large"); err != nil || rec.Encrypted() {

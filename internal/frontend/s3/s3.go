@@ -121,10 +121,11 @@ func (f *Frontend) Close() (err error) {
 			err = errors.Join(err, srv.Close())
 		}
 	}
-	f.stop()
-	f.wg.Wait()
+	context.AfterFunc(ctx, f.stop) // Shutdown does not wait for requests that have taken over their connection.
 	f.requests.Lock()
 	defer f.requests.Unlock()
+	f.stop()
+	f.wg.Wait()
 	f.places.release(time.Time{})
 	f.peers.CloseIdleConnections()
 	return err

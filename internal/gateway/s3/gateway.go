@@ -47,7 +47,7 @@ type Bucket struct {
 type Visit struct {
 	// Files is a client without the option Hold, which other requests may share.
 	Files *fs.Client
-	// Locator, unless nil, finds the blocks of Files for other servers.
+	// Locator, unless nil, finds the blocks of Files that the forwarding server has.
 	Locator volume.Locator
 	// Primary sends a request to ServePeer at the bucket's primary.
 	Primary http.RoundTripper

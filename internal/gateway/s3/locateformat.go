@@ -10,7 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
-// A gateway that forwards a GET offers to read the data from the nodes itself, by the header Atoll-S3-Locate.
+// A gateway that forwards a GET offers to read the data from its own replica, by the header Atoll-S3-Locate.
 // Its value "atoll-s3-locate/1" carries the version. The primary may answer with the status 101, the headers
 // of its real answer, and that answer's status in Atoll-S3-Status. It then sends a piece, and another after
 // each "n" from the gateway, which confirms the last. After an "s" it sends the content from the start of

@@ -12,14 +12,14 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
-// A large GET at another server takes only the locations of the data from the primary, and the data from a
-// replica: its own, if it has one. The primary holds the file until the last piece is confirmed, so it can
+// A large GET at another server takes only the locations of the data from the primary, and the data from its
+// own replica. The primary holds the file until the last piece is confirmed, so it can
 // send the content itself after any failure. The connection serves no further request.
 
 const (
 	// minReplicaRead is the size from which this saves more than a new connection costs.
 	minReplicaRead = 4 << 20
-	// replicaWait bounds the read of one piece from the nodes.
+	// replicaWait bounds the read of one piece, unless the local disk hangs in the middle of it.
 	replicaWait = 5 * time.Second
 )
 
@@ -88,7 +88,12 @@ func (q *request) sendPieces(status int, content *fileReader, p piece) error {
 	}
 	buf, release := q.buffer(content.size)
 	defer release()
-	return content.copyTo(send, buf, 0)
+	if err := content.copyTo(send, buf, 0); err != nil {
+		return err
+	}
+	// The gateway closes first. Linux drops the unsent bytes of a closed socket after seconds, if a slow client holds them up.
+	_, _ = buffered.ReadByte()
+	return nil
 }
 
 // relayPieces is the gateway's side. The answer has begun, and conn is the connection below resp.
