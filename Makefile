@@ -110,6 +110,7 @@ lint:             ## linters and type checkers, on the files added since the fir
 	@GOGC=400 GO=$(GO) bash scripts/lint.sh
 
 bench: build      ## speed and memory, with the bare disk in the same run
+	@ATOLL_LONG=1 bash scripts/packages.sh
 	$(GO) run ./bench
 
 bench-files: build ## the same for a mounted file system (needs root)

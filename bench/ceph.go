@@ -34,6 +34,7 @@ admin_socket =
 pid_file =
 log_file = %[3]s/$name.log
 mon_cluster_log_file = %[3]s/cluster.log
+%[5]s
 [client]
 log_file = /dev/null
 rbd_cache = false
@@ -51,8 +52,9 @@ osd_op_num_threads_per_shard = 2
 // cephCluster is a monitor and three OSDs, each on a prewritten file.
 type cephCluster struct {
 	cleanups
-	dir  string
-	pids []int
+	dir      string
+	settings string // settings has more lines for the section [global].
+	pids     []int
 }
 
 // cephDiskSize is the size of an OSD that holds the given number of bytes of images.
@@ -88,14 +90,29 @@ func (r *comparison) startCeph(ctx context.Context) (measureFunc, error) {
 	}, nil
 }
 
+// start starts a cluster with a pool for images.
 func (c *cephCluster) start(ctx context.Context, diskSize int64) error {
+	if err := c.startDaemons(ctx, diskSize); err != nil {
+		return err
+	}
+	if err := c.run(ctx, "ceph", "osd", "pool", "create", "rbd", "64", "64"); err != nil {
+		return err
+	}
+	// Ceph would also take writes with two replicas, while the third OSD starts.
+	if err := c.run(ctx, "ceph", "osd", "pool", "set", "rbd", "min_size", "3"); err != nil {
+		return err
+	}
+	return c.run(ctx, "rbd", "pool", "init", "rbd")
+}
+
+func (c *cephCluster) startDaemons(ctx context.Context, diskSize int64) error {
 	port, err := freePorts()
 	if err != nil {
 		return err
 	}
 	id, monitor, monitorMap := newUUID(), fmt.Sprintf("[v2:127.0.0.1:%d]", port), filepath.Join(c.dir, "monmap")
 	err = errors.Join(os.MkdirAll(filepath.Join(c.dir, "mon.a"), 0o700),
-		os.WriteFile(c.config(), fmt.Appendf(nil, cephConfig, id, monitor, c.dir, diskSize), 0o600))
+		os.WriteFile(c.config(), fmt.Appendf(nil, cephConfig, id, monitor, c.dir, diskSize, c.settings), 0o600))
 	if err != nil {
 		return err
 	}
@@ -110,14 +127,7 @@ func (c *cephCluster) start(ctx context.Context, diskSize int64) error {
 			return err
 		}
 	}
-	if err := c.run(ctx, "ceph", "osd", "pool", "create", "rbd", "64", "64"); err != nil {
-		return err
-	}
-	// Ceph would also take writes with two replicas, while the third OSD starts.
-	if err := c.run(ctx, "ceph", "osd", "pool", "set", "rbd", "min_size", "3"); err != nil {
-		return err
-	}
-	return c.run(ctx, "rbd", "pool", "init", "rbd")
+	return nil
 }
 
 func (c *cephCluster) startOSD(ctx context.Context, number string, size int64) error {

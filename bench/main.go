@@ -108,7 +108,7 @@ func main() {
 func parseFlags() (o options, list bool, err error) {
 	flag.BoolVar(&list, "list", false, "print the names that -only chooses from")
 	only := flag.String("only", "", "regular expression: scenarios and rows to run")
-	targets := flag.String("targets", "", "regular expression: targets of the scenarios on three servers: three, gateway,\none, floor, bare, qemu-nbd, ceph, redis; only if named: writeback")
+	targets := flag.String("targets", "", "regular expression: targets of the scenarios on three servers: three, gateway,\none, floor, bare, qemu-nbd, ceph, redis; only if named: writeback;\nof s3 peers: atoll, minio, garage, radosgw; only if named: unsynced")
 	flag.IntVar(&o.rounds, "rounds", 0, "rounds; medians are reported (default 5 on three servers, otherwise 3)")
 	seconds := flag.Float64("seconds", 0, "seconds for each measurement (default 1 to 5, by scenario)")
 	size := flag.String("size", "1G", "size of a volume or large file on three servers")

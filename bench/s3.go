@@ -7,13 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
-	"sync/atomic"
+	"net/url"
+	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 )
@@ -23,19 +24,54 @@ const (
 	s3Bucket  = "bench"
 	s3Clients = 16
 	s3Page    = 1000
+	s3Memory  = 320 // This is the least --memory, in MiB, that a server promises to keep to.
 )
 
 // objectStore is a client of each of a store's servers. Requests take turns at them.
 type objectStore struct {
-	name    string
-	servers []*minio.Core
+	name       string
+	servers    []*minio.Core
+	pids       []int
+	transport  *http.Transport
+	sendBuffer int // If set, this limits the socket buffer of new connections.
 }
 
-func newObjectStore(ctx context.Context, name string, addrs []string, key, secret string) (*objectStore, error) {
-	s := &objectStore{name: name}
+// copyBuffers spare the client system calls, with which it would take processor time from the servers.
+var copyBuffers = sync.Pool{New: func() any { return new([256 << 10]byte) }}
+
+func copyInLargePieces(w io.Writer, r io.Reader) (int64, error) {
+	buffer := copyBuffers.Get().(*[256 << 10]byte)
+	defer copyBuffers.Put(buffer)
+	return io.CopyBuffer(struct{ io.Writer }{w}, r, buffer[:]) // The wrapper hides ReadFrom, which has a small buffer of its own.
+}
+
+// uploadConn has the method by which net/http sends a request's body.
+type uploadConn struct{ net.Conn }
+
+func (c uploadConn) ReadFrom(r io.Reader) (int64, error) { return copyInLargePieces(c.Conn, r) }
+
+func (s *objectStore) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	if s.sendBuffer > 0 {
+		if err := conn.(*net.TCPConn).SetWriteBuffer(s.sendBuffer); err != nil {
+			return nil, errors.Join(err, conn.Close())
+		}
+	}
+	return uploadConn{conn}, nil
+}
+
+func newObjectStore(ctx context.Context, name string, addrs []string, pids []int, key, secret string) (*objectStore, error) {
+	s := &objectStore{name: name, pids: pids}
+	s.transport = &http.Transport{
+		DialContext: s.dial, MaxIdleConnsPerHost: 4 * s3Clients, ReadBufferSize: 16 << 10, ResponseHeaderTimeout: 2 * time.Minute,
+		DisableCompression: true, // minio-go's own transport does not ask for gzip either.
+	}
 	for _, addr := range addrs {
 		c, err := minio.NewCore(addr, &minio.Options{
-			Creds: credentials.NewStaticV4(key, secret, ""), Region: s3Region, MaxRetries: 1, Transport: &http.Transport{MaxIdleConnsPerHost: 4 * s3Clients},
+			Creds: credentials.NewStaticV4(key, secret, ""), Region: s3Region, MaxRetries: 1, Transport: s.transport,
 		})
 		if err != nil {
 			return nil, err
@@ -68,32 +104,62 @@ func (s *objectStore) get(ctx context.Context, turn int64, key string, size int)
 		return err
 	}
 	defer body.Close()
-	n, err := io.Copy(io.Discard, body)
+	n, err := copyInLargePieces(io.Discard, body)
 	if err == nil && n != int64(size) {
 		err = fmt.Errorf("%s has %d bytes, not %d", key, n, size)
 	}
 	return err
 }
 
+// list fetches a full page. It only counts the keys, because decoding the XML would take as long as the fastest servers do.
+func (s *objectStore) list(ctx context.Context, turn int64, prefix, after string) error {
+	query := url.Values{"list-type": {"2"}, "prefix": {prefix}, "start-after": {after}, "max-keys": {fmt.Sprint(s3Page)}}
+	address, err := s.server(turn).Presign(ctx, http.MethodGet, s3Bucket, "", time.Minute, query)
+	if err != nil {
+		return err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
+	if err != nil {
+		return err
+	}
+	resp, err := s.transport.RoundTrip(request)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if n := bytes.Count(text, []byte("<Contents>")); err == nil && n != s3Page {
+		err = fmt.Errorf("%s, with %d keys", resp.Status, n)
+	}
+	return err
+}
+
 // pageTime returns the mean time in milliseconds of a full page, from several places among the keys.
-func (s *objectStore) pageTime(prefix string, key func(int64) string, count int64) (float64, error) {
+func (s *objectStore) pageTime(ctx context.Context, prefix string, key func(int64) string, count int64) (float64, error) {
 	const pages = 9
 	start := time.Now()
 	for i := range int64(pages) {
-		page, err := s.server(i).ListObjectsV2(s3Bucket, prefix, key(i*(count-s3Page-1)/pages), "", "", s3Page)
-		if err != nil || len(page.Contents) != s3Page {
-			return 0, fmt.Errorf("a page of %d keys at %s: %w", len(page.Contents), s.name, err)
+		if err := s.list(ctx, i, prefix, key(i*(count-s3Page-1)/pages)); err != nil {
+			return 0, fmt.Errorf("list at %s: %w", s.name, err)
 		}
 	}
 	return micros(time.Since(start)) / 1e3 / pages, nil
 }
 
-func (b *versionsBench) startAtollS3(ctx context.Context, undo *cleanups) (*objectStore, *deployment, error) {
-	d, err := b.deploy(ctx, layout{bin: b.bin, servers: 3, args: []string{"--s3", "127.0.0.1:0"}})
+func (b *versionsBench) startAtollS3(ctx context.Context, undo *cleanups, args ...string) (*objectStore, *deployment, error) {
+	d, err := b.deploy(ctx, layout{bin: b.bin, servers: 3, args: append([]string{"--s3", "127.0.0.1:0"}, args...)})
 	if err != nil {
 		return nil, nil, err
 	}
 	undo.add(d.remove)
+	undo.add(func() error { // Atoll leaves out a server that answers late. The figures are then not those of three replicas.
+		for _, server := range d.servers {
+			if short, err := server.gauge(ctx, "atoll_segment_short_total"); err == nil && short > 0 {
+				fmt.Printf("Atoll wrote %.0f segments with fewer than three replicas at first\n", short)
+			}
+		}
+		return nil
+	})
 	var addrs []string
 	for _, server := range d.servers {
 		status, err := server.client.Cluster.GetStatus(ctx, &atollv1.GetStatusRequest{})
@@ -110,84 +176,8 @@ func (b *versionsBench) startAtollS3(ctx context.Context, undo *cleanups) (*obje
 	if err != nil {
 		return nil, nil, err
 	}
-	s, err := newObjectStore(ctx, "Atoll", addrs, key.Key.Id, key.Secret)
+	s, err := newObjectStore(ctx, "Atoll", addrs, d.pids(), key.Key.Id, key.Secret)
 	return s, d, err
-}
-
-// callRate runs s3Clients clients, each at least once and until a time has passed. It returns the calls a second, and their number.
-func callRate(ctx context.Context, during time.Duration, call func(ctx context.Context, n int64) error) (float64, int64, error) {
-	g, ctx := errgroup.WithContext(ctx)
-	var calls atomic.Int64
-	start := time.Now()
-	for range s3Clients {
-		g.Go(func() (err error) {
-			for first := true; err == nil && (first || time.Since(start) < during); first = false {
-				err = call(ctx, calls.Add(1)-1)
-			}
-			return err
-		})
-	}
-	err := g.Wait()
-	return float64(calls.Load()) / time.Since(start).Seconds(), calls.Load(), err
-}
-
-// s3Peers compares PUT, GET and listing with MinIO and Garage.
-func (b *versionsBench) s3Peers(ctx context.Context) (err error) {
-	var undo cleanups
-	defer undo.run(&err)
-	own, _, err := b.startAtollS3(ctx, &undo)
-	if err != nil {
-		return err
-	}
-	stores := []*objectStore{own}
-	for _, start := range []func(context.Context, *cleanups) (*objectStore, error){b.startMinIO, b.startGarage} {
-		if s, err := start(ctx, &undo); errors.Is(err, errSkipped) {
-			b.tell("%v", err)
-		} else if err != nil {
-			return err
-		} else {
-			stores = append(stores, s)
-		}
-	}
-	for round := range b.rounds {
-		for _, size := range []int{4 << 10, 64 << 20 / int(b.scale)} {
-			data := make([]byte, size)
-			rand.Read(data)
-			for _, s := range stores {
-				if err := b.measureObjects(ctx, s, round, data); err != nil {
-					return fmt.Errorf("%s: %w", s.name, err)
-				}
-			}
-		}
-	}
-	return nil
-}
-
-func (b *versionsBench) measureObjects(ctx context.Context, s *objectStore, round int, data []byte) error {
-	what, unit, factor := "4 KiB", "/s", 1.0
-	if len(data) > 4<<10 {
-		what, unit, factor = fmt.Sprint(len(data)>>20, " MiB"), "MiB/s", float64(len(data))/(1<<20)
-	}
-	prefix := fmt.Sprint(round, "-", len(data), "/")
-	key := func(n int64) string { return fmt.Sprintf("%s%08d", prefix, n) }
-	rate, count, err := callRate(ctx, b.second, func(ctx context.Context, n int64) error { return s.put(ctx, n, key(n), data) })
-	if err != nil {
-		return err
-	}
-	b.table.add("PUT "+what+", "+s.name, unit, goal{}, rate*factor)
-	if rate, _, err = callRate(ctx, b.second, func(ctx context.Context, n int64) error { return s.get(ctx, n, key(n*7919%count), len(data)) }); err != nil {
-		return err
-	}
-	if b.table.add("GET "+what+", "+s.name, unit, goal{}, rate*factor); factor != 1 {
-		return nil
-	}
-	missing := max(s3Page+100-count, 0)
-	if err := inOrder(ctx, extent{count: missing}, s3Clients, func(ctx context.Context, n int64) error { return s.put(ctx, n, key(count+n), data) }); err != nil {
-		return err
-	}
-	took, err := s.pageTime(prefix, key, count+missing)
-	b.table.add("page of 1,000 keys, "+s.name, "ms", goal{}, took)
-	return err
 }
 
 // s3Listing measures a page among few and among many keys, in one directory and in directories of 100.
@@ -207,7 +197,7 @@ func (b *versionsBench) s3Listing(ctx context.Context) (err error) {
 				return err
 			}
 			for range b.rounds {
-				took, err := s.pageTime(prefix, key, count)
+				took, err := s.pageTime(ctx, prefix, key, count)
 				if err != nil {
 					return err
 				}
@@ -222,11 +212,27 @@ func (b *versionsBench) s3Listing(ctx context.Context) (err error) {
 func (b *versionsBench) s3Uploads(ctx context.Context) (err error) {
 	var undo cleanups
 	defer undo.run(&err)
-	s, d, err := b.startAtollS3(ctx, &undo)
+	s, d, err := b.startAtollS3(ctx, &undo, "--memory", fmt.Sprint(s3Memory, "M"))
 	if err != nil {
 		return err
 	}
+	if err := s.settle(ctx); err != nil {
+		return err
+	}
+	// With 4 MiB each, the clients would use up the TCP memory of the servers' kernel, which then drops everyone's packets.
+	s.sendBuffer = 64 << 10
 	data, parts := make([]byte, 5<<20), make([]minio.CompletePart, 1024/b.scale)
+	defer func() { // The peak also counts if the upload fails.
+		var peak float64
+		for i, server := range d.servers {
+			own := memory(server)
+			if peak = max(peak, own); own == 0 {
+				err = errors.Join(err, fmt.Errorf("%s has ended", serverName(i)))
+				return
+			}
+		}
+		b.table.add(fmt.Sprintf("peak memory, %d uploads at once", min(len(parts), 500)), "MiB", goal{most: s3Memory}, peak)
+	}()
 	rand.Read(data)
 	id, err := s.server(0).NewMultipartUpload(ctx, s3Bucket, "large", minio.PutObjectOptions{})
 	if err != nil {
@@ -238,13 +244,12 @@ func (b *versionsBench) s3Uploads(ctx context.Context) (err error) {
 		return err
 	})
 	if err != nil {
-		return err
+		return fmt.Errorf("upload a part: %w", err)
 	}
 	start := time.Now()
 	if _, err := s.server(1).CompleteMultipartUpload(ctx, s3Bucket, "large", id, parts, minio.PutObjectOptions{}); err != nil {
-		return err
+		return fmt.Errorf("complete the upload: %w", err)
 	}
 	b.table.add(fmt.Sprintf("complete %d parts of 5 MiB", len(parts)), "ms", goal{most: 1000}, micros(time.Since(start))/1e3)
-	b.table.add("a server's peak memory, 500 uploads at once", "MiB", goal{}, max(memory(d.servers[0]), memory(d.servers[1]), memory(d.servers[2])))
 	return nil
 }
