@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
 	gateway "github.com/atollstore/atoll/internal/gateway/s3"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/fs"
@@ -153,7 +154,11 @@ type remoteKey struct{}
 func newPeerTransport() *http.Transport {
 	return &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return ctx.Value(remoteKey{}).(*route.Remote).Dial(ctx, ALPN)
+			conn, err := ctx.Value(remoteKey{}).(*route.Remote).Dial(ctx, ALPN)
+			if err == nil {
+				host.LimitUnsent(conn)
+			}
+			return conn, err
 		},
 		DisableCompression: true, MaxIdleConnsPerHost: maxIdlePeerConns, IdleConnTimeout: idleTimeout / 2,
 		ExpectContinueTimeout: openWait, ReadBufferSize: 16 << 10, WriteBufferSize: 16 << 10,

@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/frontend"
 	gateway "github.com/atollstore/atoll/internal/gateway/s3"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/stream"
@@ -142,6 +143,7 @@ func (l peerListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	host.LimitUnsent(c)
 	return peerConn{c}, nil
 }
 
