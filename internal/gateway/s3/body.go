@@ -83,6 +83,16 @@ func (b *body) rewind() bool {
 	return !b.tail.touched
 }
 
+// passedOn ends a try, and reports whether that has read the whole body. Until then no upload takes effect (OB1).
+func (b *body) passedOn() bool {
+	if b.rewind() {
+		return b.complete
+	}
+	b.tail.mu.Lock()
+	defer b.tail.mu.Unlock()
+	return b.tail.ended
+}
+
 // tail reads from the client. An HTTP transport may still call it after its try has ended.
 type tail struct {
 	body                   *body
