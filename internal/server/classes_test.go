@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -20,7 +21,9 @@ import (
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -361,6 +364,28 @@ func TestFullClass(t *testing.T) {
 	c.set(&atollv1.SetRedundancyRequest{Name: "v", DiskClass: proto.String("slow")})
 	put(t, dev, 100<<20, 1<<20, 7)
 	same(t, dev, written-1, 1)
+}
+
+// A file system names its full class too, and programs still get ENOSPC.
+func TestFullClassOfFileSystem(t *testing.T) {
+	tiertest.Extended(t)
+	c := newClassCluster(t, 3, 1, "--disk-limit", "64M", "--repair-after", "1h")
+	_, err := c.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "f", Kind: "fs", DiskClass: "fast"})
+	noError(t, err)
+	engine, release := clienttest.OpenEngine(t, c.Server, catalog.KindFS, "f")
+	defer release()
+	files := engine.(*fs.FS).Attach(fs.ClientOptions{})
+	defer files.Close()
+	file, err := files.Make(fs.Root, "big", fs.Make{})
+	noError(t, err)
+	data := make([]byte, 1<<20)
+	for mib := 0; err == nil && mib < 200; mib++ {
+		piece(data, mib, 1)
+		err = files.Write(t.Context(), file.Ino, data, int64(mib)<<20, false)
+	}
+	if fs.Errno(err) != syscall.ENOSPC || !strings.Contains(err.Error(), "disk class fast is full") {
+		t.Errorf("the last write returned %v", err)
+	}
 }
 
 func TestClassRefusals(t *testing.T) {

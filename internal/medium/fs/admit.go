@@ -32,7 +32,7 @@ func (f *FS) admit(ctx context.Context, n int64) error {
 	}
 	defer f.exit()
 	if f.dirty.stuck() {
-		return ErrNoSpace
+		return f.withClass(ErrNoSpace)
 	}
 	if !f.purse.has(n) {
 		if err := f.recountQuota(ctx); err != nil {
@@ -40,7 +40,7 @@ func (f *FS) admit(ctx context.Context, n int64) error {
 		}
 	}
 	if f.vol.HasSpace(n) {
-		return admissionError(f.vol.Admit(ctx, n)) // Admit may still throttle the write.
+		return f.withClass(admissionError(f.vol.Admit(ctx, n))) // Admit may still throttle the write.
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -54,7 +54,15 @@ func (f *FS) admit(ctx context.Context, n int64) error {
 	if f.closed.Load() {
 		return atoll.ErrClosed
 	}
-	return admissionError(err)
+	return f.withClass(admissionError(err))
+}
+
+// withClass adds the disk class to the volume's ErrNoSpace, because other classes may have plenty.
+func (f *FS) withClass(err error) error {
+	if !errors.Is(err, ErrNoSpace) || f.vol.Class() == "" {
+		return err
+	}
+	return fmt.Errorf("disk class %s is full: %w", f.vol.Class(), err)
 }
 
 func admissionError(err error) error {
@@ -117,7 +125,7 @@ func (f *FS) awaitMemory(ctx context.Context) error {
 	}
 	for d.bytes.Used() > d.most() {
 		if d.stuck() {
-			return ErrNoSpace
+			return f.withClass(ErrNoSpace)
 		}
 		if err := f.index.confirm(nil); err != nil {
 			return err

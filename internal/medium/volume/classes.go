@@ -51,9 +51,12 @@ func (v *Volume) encodes(o atoll.Ordinal) bool {
 	return v.store.Info().Policy.IsCoded()
 }
 
+// Class returns the disk class that takes the volume's writes, or "" for any.
+func (v *Volume) Class() string { return v.store.Info().Policy.Class }
+
 // fullPart names what is full when the volume finds no space.
 func (v *Volume) fullPart() string {
-	if class := v.store.Info().Policy.Class; class != "" {
+	if class := v.Class(); class != "" {
 		return "disk class " + class
 	}
 	return "the cluster"
