@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -29,7 +30,7 @@ func (a *App) bucketCreate() *cobra.Command {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				v, err := c.Volumes.CreateVolume(ctx, &req)
 				if err != nil {
-					return err
+					return bucketsNeedNewerServer(err)
 				}
 				return a.Show(v, func() { fmt.Fprintf(a.Out, "bucket %s created\n", v.Name) })
 			})
@@ -78,10 +79,18 @@ func (a *App) setBucket(cmd *cobra.Command, name, value, done string) error {
 		}
 		r, err := c.Names.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: name, Properties: map[string]string{api.BucketProperty: value}})
 		if err != nil {
-			return err
+			return bucketsNeedNewerServer(err)
 		}
 		return a.Show(r, func() { fmt.Fprintf(a.Out, done, name) })
 	})
+}
+
+// bucketsNeedNewerServer explains how a release without S3 refuses the property of buckets.
+func bucketsNeedNewerServer(err error) error {
+	if strings.Contains(err.Error(), fmt.Sprintf("%q is reserved", api.BucketProperty)) {
+		return needsNewerServer(fmt.Errorf("buckets: %w", atoll.ErrUnsupported))
+	}
+	return err
 }
 
 func (a *App) bucketList() *cobra.Command {
@@ -96,7 +105,16 @@ func (a *App) bucketList() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				all = slices.DeleteFunc(all, func(v *atollv1.Volume) bool { return v.Properties[api.BucketProperty] != api.BucketOn })
+				all = slices.DeleteFunc(all, func(v *atollv1.Volume) bool {
+					if v.Properties[api.BucketProperty] != api.BucketOn {
+						return true
+					}
+					hidden := strings.Contains(v.Name, "/") || strings.Contains(v.Name, api.BucketVersionSeparator)
+					if hidden { // It was moved, cloned or restored to that name.
+						a.Hint(`S3 cannot address %s; "atoll rename" gives it another name`, client.Printable(v.Name))
+					}
+					return hidden
+				})
 				return client.ShowList(&a.App, &atollv1.ListVolumesResponse{Volumes: all}, all, func() {
 					if len(all) == 0 {
 						a.Hint(`no buckets; "atoll s3 bucket create NAME" makes one`)

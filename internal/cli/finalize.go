@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -49,9 +50,10 @@ The command is refused while any server, running or not, is older.`,
 	return cmd
 }
 
-// needsNewerServer explains the error of a call that the server does not know.
+// needsNewerServer explains the error of a call that the server does not know. An error that names a
+// format level comes from a server that knows the call, and has its own advice.
 func needsNewerServer(err error) error {
-	if errors.Is(err, atoll.ErrUnsupported) && api.Hint(err) == "" {
+	if errors.Is(err, atoll.ErrUnsupported) && api.Hint(err) == "" && !strings.Contains(err.Error(), "format level") {
 		return api.WithHint(err, "this server runs an older release; upgrade it, or restart it if you have")
 	}
 	return err

@@ -63,7 +63,7 @@ now. With -q, only the two variables for S3 clients are printed.`,
 				}
 				return a.Show(r, func() {
 					fmt.Fprintf(a.Out, "AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", r.Key.Id, r.Secret)
-					a.Hint("this key of user %s has %s access to %s; its secret is not shown again", r.Key.User, keyAccess(r.Key), keyScope(r.Key))
+					a.Hint("this key of user %s has %s access to %s\nits secret is not shown again", r.Key.User, keyAccess(r.Key), keyScope(r.Key))
 				})
 			})
 		},
