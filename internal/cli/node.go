@@ -267,7 +267,7 @@ func drained(ctx context.Context, c *api.Client, what string, ids []uint32) (tex
 	case copysets == 0:
 		return what + " is drained", true, nil
 	}
-	text = fmt.Sprintf("%s: %s left, %s to copy", what, count(copysets, "copyset"), client.FormatSize(left))
+	text = fmt.Sprintf("%s: draining, %s to copy", what, client.FormatSize(left))
 	if rate > 0 {
 		text += fmt.Sprintf(", %s/s, %v", client.FormatSize(rate), (time.Duration(float64(left)/float64(rate)) * time.Second).Round(time.Second))
 	} else if failing {
