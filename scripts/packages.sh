@@ -26,6 +26,7 @@ from_conda() {
 if [ -n "${ATOLL_LONG:-}" ] || [ "${ATOLL_TIER:-}" = extended ]; then
   want+=(rclone restic haproxy openssl)
   command -v etcd >/dev/null || from_conda etcd 3 || want+=(etcd-server etcd-client)
+  command -v helm >/dev/null || from_conda helm 4 kubernetes-helm || echo "cannot install Helm; the test of the chart will say so" >&2
   from_conda redis-server 7.4 || echo "cannot install Redis 7.4; the tests of field expiry will say so" >&2
 fi
 [ $# -eq 0 ] || want=("$@")

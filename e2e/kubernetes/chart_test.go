@@ -2,7 +2,12 @@ package kubernetes
 
 import (
 	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // A chart cannot refer to files outside its directory, so it has a copy of the alerts.
@@ -13,5 +18,54 @@ func TestChartHasTheAlerts(t *testing.T) {
 	}
 	if got, err := os.ReadFile(chart + "/files/alerts.yml"); err != nil || string(got) != string(want) {
 		t.Errorf("copy deploy/prometheus/alerts.yml to deploy/helm/atoll/files (%v)", err)
+	}
+}
+
+// render returns the manifests of the chart in the namespace "store". It needs no cluster, and is given none.
+func render(t *testing.T, values ...string) string {
+	t.Helper()
+	helm, err := exec.LookPath("helm")
+	if cache, noCache := os.UserCacheDir(); err != nil && noCache == nil {
+		helm, err = exec.LookPath(filepath.Join(cache, "atoll/tools/helm/bin/helm"))
+	}
+	if err != nil {
+		t.Skip("helm is not installed")
+	}
+	args := []string{"template", "atoll", chart, "--namespace", "store", "--kube-version", "1.34.0"}
+	for _, value := range append(values, "image.name=localhost/atoll:test", "server.nodes={a,b,c}") {
+		args = append(args, "--set", value)
+	}
+	cmd := exec.CommandContext(t.Context(), helm, args...)
+	cmd.Env = []string{"HOME=" + t.TempDir()}
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("helm template: %v: %s", err, out)
+	}
+	return string(out)
+}
+
+// With S3 the servers listen, the Service leads to them, and their certificates have its names.
+func TestChartServesS3(t *testing.T) {
+	tiertest.Extended(t)
+	const names = "atoll.store.svc.cluster.local,atoll.store.svc,atoll.store"
+	off, on := render(t), render(t, "server.s3=true")
+	for _, line := range []string{
+		`{name: ATOLL_S3, value: "0.0.0.0:9000"}`,
+		`{name: s3, containerPort: 9000}`,
+		`{name: s3, port: 9000}`,
+		`{name: ATOLL_SHARED_NAME, value: "` + names + `"}`,
+	} {
+		if strings.Count(on, line) != 1 || strings.Contains(off, line) {
+			t.Errorf("%s occurs %d times with S3, and %d times without", line, strings.Count(on, line), strings.Count(off, line))
+		}
+	}
+	own := render(t, "server.s3=true", "server.settings.shared-name=storage.example.com", "server.settings.s3-domain=s3.example.com")
+	for _, line := range []string{
+		`{name: ATOLL_SHARED_NAME, value: "storage.example.com,` + names + `"}`,
+		`{name: ATOLL_S3_DOMAIN, value: "s3.example.com"}`,
+	} {
+		if !strings.Contains(own, line) {
+			t.Errorf("with an operator's own names, the manifests lack %s", line)
+		}
 	}
 }

@@ -32,7 +32,7 @@ server:
   # The memory request is also the server's setting "memory".
   resources:
     requests: {cpu: 500m, memory: 2Gi}
-  # Serves S3 with TLS on port 9000 of each server and of their Service.
+  # Serves S3 with TLS on port 9000 of each server and of their Service, whose names it adds to "shared-name".
   s3: false
   # Further settings of "atoll server", such as {repair-after: 10m}.
   # With {redis: "0.0.0.0:6380"}, each server's pod serves Redis and is a Sentinel.

@@ -32,6 +32,12 @@
 {{- end }}
 {{- $_ := set $settings $key $value }}
 {{- end }}
+{{- if $s.s3 }}
+{{- /* S3 clients compare the Service's name with the certificate. */}}
+{{- $service := printf "atoll.%s" .Release.Namespace }}
+{{- $names := list (get $settings "shared-name" | join ",") (printf "atoll.%s" (include "atoll.domain" .)) (printf "%s.svc" $service) $service }}
+{{- $_ := set $settings "shared-name" (compact $names | join ",") }}
+{{- end }}
 {{- /* A rolling update stops the last server without a look at the others, and ignores the disruption budget. */}}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace "atoll-server" }}
 {{- $ready := dig "status" "readyReplicas" 0 $running | int }}
