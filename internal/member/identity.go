@@ -37,10 +37,10 @@ func (s *Membership) KeepIdentity(ctx context.Context) {
 	defer t.Stop()
 	var noted *pki.Member
 	heeded, told := int64(-1), int64(-1) // revisions of the authorities
-	said := ""
+	said, seenLevel := "", 0
 	for {
-		changed, a := s.cat.Changed(), s.cat.State().Authorities
-		if a.Rev == heeded {
+		changed, a, level := s.cat.Changed(), s.cat.State().Authorities, s.cat.State().Cluster.Level
+		if a.Rev == heeded && level == seenLevel {
 			select {
 			case <-ctx.Done():
 				return
@@ -50,13 +50,14 @@ func (s *Membership) KeepIdentity(ctx context.Context) {
 			}
 		}
 		t.Reset(every)
+		seenLevel = level
 		soon := func(what string, err error) {
 			if ctx.Err() == nil {
 				s.log.Warn(what+"; retrying", "ends", s.home.Identity.Member().Expires(), "err", err)
 				t.Reset(min(every, time.Minute))
 			}
 		}
-		if m := s.home.Identity.Member(); m.Due(time.Now()) || !m.Names(s.cfg.requiredNames()) {
+		if m := s.home.Identity.Member(); m.Due(time.Now()) || !m.Names(append(s.cfg.requiredNames(), s.cfg.wildcards(level)...)) {
 			if err := s.renewCertificate(ctx, m); err != nil {
 				soon("certificate not renewed", err)
 			}
@@ -92,13 +93,14 @@ func (s *Membership) renewCertificate(ctx context.Context, m *pki.Member) error 
 		return err
 	}
 	by := cmp.Or(s.cat.State().Authorities.Signing.Hash, m.CAHash())
+	hosts := append(s.cfg.names(), s.cfg.wildcards(s.cat.State().Cluster.Level)...)
 	var cert, from []byte
 	if ca := s.home.Authority(); ca != nil {
 		from = ca.CertPEM()
-		cert, err = ca.IssueRequest(req.PEM(), pki.Grant{Member: m.ID(), Roles: m.Roles(), Hosts: s.cfg.names()}, time.Now())
+		cert, err = ca.IssueRequest(req.PEM(), pki.Grant{Member: m.ID(), Roles: m.Roles(), Hosts: hosts}, time.Now())
 	} else {
 		var r *atollv1.RenewCertificateResponse
-		r, err = viaController(ctx, s, &atollv1.RenewCertificateRequest{Csr: req.PEM(), Hosts: s.cfg.names()},
+		r, err = viaController(ctx, s, &atollv1.RenewCertificateRequest{Csr: req.PEM(), Hosts: hosts},
 			func(c *api.Client) Method[atollv1.RenewCertificateRequest, atollv1.RenewCertificateResponse] {
 				return c.Members.RenewCertificate
 			})

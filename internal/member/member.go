@@ -20,6 +20,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/pki"
@@ -416,8 +417,7 @@ func (c *Config) names() []string {
 		add(name)
 	}
 	add(c.Advertise)
-	add(c.RedisHost)
-	for _, name := range c.SharedNames {
+	for _, name := range c.clientNames() {
 		add(name)
 	}
 	for _, addr := range []string{c.Listen, c.NBD} {
@@ -430,7 +430,22 @@ func (c *Config) names() []string {
 
 // requiredNames are those of names for which a certificate is renewed early.
 func (c *Config) requiredNames() []string {
-	return slices.DeleteFunc(c.names(), func(h string) bool { return h != c.RedisHost && !slices.Contains(c.SharedNames, h) })
+	return slices.DeleteFunc(c.names(), func(h string) bool { return !slices.Contains(c.clientNames(), h) })
+}
+
+// clientNames are the names that the settings give to clients. Some may be empty.
+func (c *Config) clientNames() []string {
+	return slices.Concat([]string{c.RedisHost, c.S3Host}, c.SharedNames, c.S3Domains)
+}
+
+// wildcards are the names of buckets as hosts. There are none below the format level from which every controller signs them.
+func (c *Config) wildcards(level int) (names []string) {
+	for _, domain := range c.S3Domains {
+		if level >= catalog.LevelS3 && pki.IsWildcard("*."+domain) {
+			names = append(names, "*."+domain)
+		}
+	}
+	return names
 }
 
 // peerURL is where this server's etcd member listens for its peers.

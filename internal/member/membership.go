@@ -24,8 +24,9 @@ type Config struct {
 	Roles                  []string
 	Listen, Advertise, NBD string
 	RedisHost              string // RedisHost is how Redis clients reach the server.
+	S3Host                 string // S3Host is the host of the address for S3 clients.
 	Join, Token            string
-	SharedNames            []string
+	SharedNames, S3Domains []string
 
 	// Discover, if not nil, decides whether a new data directory creates a cluster or joins one.
 	Discover func(ctx context.Context, create func() error, join JoinFunc) error

@@ -211,7 +211,15 @@ func (g *Grant) check() error {
 	return nil
 }
 
-func badHost(h string) bool { return net.ParseIP(h) == nil && !plain(h) || len(h) > 253 }
+func badHost(h string) bool {
+	return net.ParseIP(h) == nil && !plain(h) && !IsWildcard(h) || len(h) > 253
+}
+
+// IsWildcard reports whether h is a wildcard that a CA signs. Its domain has two labels or more, as TLS clients demand.
+func IsWildcard(h string) bool {
+	domain, ok := strings.CutPrefix(h, "*.")
+	return ok && plain(domain) && strings.Contains(strings.Trim(domain, "."), ".")
+}
 
 // plain reports whether s is a simple name.
 func plain(s string) bool {

@@ -223,7 +223,7 @@ func settings() []setting {
 	s, g = str(func(c *Config) *string { return &c.S3 })
 	add("s3", "none", "TCP address for S3 clients, such as 127.0.0.1:9000, or none; beyond loopback, clients must use TLS", s, g)
 	s, g = strs(func(c *Config) *[]string { return &c.S3Domains })
-	add("s3-domain", "", "domain under which S3 clients may address a bucket as BUCKET.DOMAIN; repeatable", s, g).list = true
+	add("s3-domain", "", "domain under which S3 clients may address a bucket as BUCKET.DOMAIN; repeatable: the certificate carries all", s, g).list = true
 	s, g = num(func(c *Config) *int { return &c.MaxConnections }, 16, 1<<20)
 	add("max-connections", "10000", "maximum concurrent connections on each of the API, Redis, S3 and NBD ports (NBD: at most 1024)", s, g)
 	s, g = boolean(func(c *Config) *bool { return &c.PrivateMetrics })
@@ -449,9 +449,6 @@ func (c *Config) check() error {
 	if strings.ContainsAny(c.RedisAdvertise, ":/[], ") && net.ParseIP(c.RedisAdvertise) == nil {
 		return c.refuse("redis-advertise", "want a host name or address, without a port")
 	}
-	if slices.ContainsFunc(c.S3Domains, func(d string) bool { return strings.ContainsAny(d, ":/*[] ") || strings.HasPrefix(d, ".") }) {
-		return c.refuse("s3-domain", "want a host name such as s3.example.com, without a port")
-	}
 	if c.RedisAuth != "" && c.RedisAuth != "users" {
 		return c.refuse("redis-auth", "want users, or nothing")
 	}
@@ -587,10 +584,11 @@ func (c *Config) Settings() []Setting {
 
 // Config returns the settings that concern the server's place in the cluster.
 func (c *Config) memberConfig() *member.Config {
+	s3Host, _, _ := net.SplitHostPort(c.S3) // "none" has no host.
 	return &member.Config{
 		Data: c.Data, Host: c.Host, Roles: c.Roles, Listen: c.Listen, Advertise: c.Advertise, NBD: c.NBD, Join: c.Join, Token: c.Token,
 		Etcd: c.Etcd, EtcdCA: c.EtcdCA, EtcdCert: c.EtcdCert, EtcdKey: c.EtcdKey, EtcdUser: c.EtcdUser, EtcdPassword: c.EtcdPassword,
-		RedisHost:        c.redisHost(),
+		RedisHost: c.redisHost(), S3Host: s3Host, S3Domains: c.S3Domains,
 		EtcdPasswordFile: c.EtcdPasswordFile, EtcdQuota: c.EtcdQuota, EtcdMaintain: c.EtcdMaintain, SharedNames: c.SharedNames,
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/listen"
 )
 
-// These limits keep the shared names within what a CA of any release signs.
+// These limits keep the shared names and S3 domains within what a CA of any release signs.
 const (
 	maxSharedNames     = 16
 	maxSharedNameBytes = 64
@@ -27,6 +27,14 @@ func (c *Config) checkSharedNames() error {
 	for _, name := range c.SharedNames {
 		if ip := net.ParseIP(name); ip.IsUnspecified() || ip == nil && !hostName.MatchString(name) || len(name) > maxSharedNameBytes {
 			return c.refuse("shared-name", "%q: want one IP address or a host name of at most %d characters, without a port", name, maxSharedNameBytes)
+		}
+	}
+	if len(c.SharedNames)+2*len(c.S3Domains) > maxSharedNames { // A domain also needs its wildcard.
+		return c.refuse("s3-domain", "want at most %d domains, and one less for every two shared names", maxSharedNames/2)
+	}
+	for _, domain := range c.S3Domains {
+		if !hostName.MatchString(domain) || len(domain) > maxSharedNameBytes {
+			return c.refuse("s3-domain", "%q: want a host name of at most %d characters such as s3.example.com, without a port", domain, maxSharedNameBytes)
 		}
 	}
 	return nil

@@ -21,6 +21,33 @@ func TestSharedNameIsValidated(t *testing.T) {
 	}
 }
 
+func TestS3DomainIsValidated(t *testing.T) {
+	for domains, valid := range map[string]bool{
+		"s3.example.com": true, "a,b,c,d,e,f,g,h": true, "a,b,c,d,e,f,g,h,i": false,
+		"s3:9000": false, "*.example.com": false, ".example.com": false, "é.example.com": false, strings.Repeat("a", 65): false,
+	} {
+		if err := (&Config{S3Domains: strings.Split(domains, ",")}).checkSharedNames(); (err == nil) != valid {
+			t.Errorf("%q: %v", domains, err)
+		}
+	}
+}
+
+// Clients that trust the cluster's CA can use every address of S3, also at a server without the CA's key.
+func TestCertificateHasTheNamesOfS3(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	flags := []string{"--s3", "127.0.0.2:0", "--s3-domain", "s3.example.com"}
+	first := start(t, testConfig(t, testDir(t), flags...), Options{})
+	defer mustStop(t, first)
+	second := start(t, testConfig(t, testDir(t), append(flags, "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0))...), Options{})
+	defer mustStop(t, second)
+	for _, s := range []*Server{first, second} {
+		eventually(t, "the certificate has the names", func() bool {
+			return s.home.Identity.Member().Names([]string{"127.0.0.2", "s3.example.com", "photos.s3.example.com"})
+		})
+	}
+}
+
 // A member without the CA's key gets the name by a renewal, prints it, and announces its stop.
 func TestSharedNameOnExistingCluster(t *testing.T) {
 	tiertest.Extended(t)
