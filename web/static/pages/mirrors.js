@@ -2,7 +2,7 @@
 import { call } from '../lib/api.js'
 import { ask } from '../lib/dialog.js'
 import { add, h, update } from '../lib/dom.js'
-import { bytes, duration, seconds, shell } from '../lib/format.js'
+import { atoll, bytes, duration, seconds } from '../lib/format.js'
 import { mediumLink } from '../lib/links.js'
 import { poller } from '../lib/poll.js'
 import { healthTones, problemList } from '../lib/problems.js'
@@ -29,7 +29,7 @@ const roleNames = { source: 'Source (writable)', follower: 'Follower (read-only)
 /** @param {Mirror} mirror */
 async function sync({ name }) {
   await call('MirrorService/SyncMirror', { name })
-  toast(`${name} is up to date.`, shell('atoll', 'mirror', 'sync', name))
+  toast(`${name} is up to date.`, atoll('mirror sync', [name]))
 }
 
 /** @param {Mirror} mirror */
@@ -43,7 +43,7 @@ function demote({ name, remote, problem }) {
     danger: true,
     run: async () => {
       await call('MirrorService/DemoteMirror', { name })
-      toast(`${name} is read-only here. Now ${next}.`, shell('atoll', 'mirror', 'demote', name))
+      toast(`${name} is read-only here. Now ${next}.`, atoll('mirror demote', [name]))
     },
   })
 }
@@ -61,7 +61,7 @@ function promote({ name }) {
     run: async values => {
       const force = Boolean(values.force)
       await call('MirrorService/PromoteMirror', { name, force })
-      toast(`${name} is writable here.`, shell('atoll', 'mirror', 'promote', name, force && '--force'))
+      toast(`${name} is writable here.`, atoll('mirror promote', [name], force && '--force'))
     },
   })
 }
@@ -75,7 +75,7 @@ function resync({ name }) {
     danger: true,
     run: async () => {
       const { kept } = await call('MirrorService/ResyncMirror', { name })
-      toast(`${name} follows again.${kept ? ` Its former data are in the versions ${kept}.` : ''}`, shell('atoll', 'mirror', 'resync', name))
+      toast(`${name} follows again.${kept ? ` Its former data are in the versions ${kept}.` : ''}`, atoll('mirror resync', [name]))
     },
   })
 }

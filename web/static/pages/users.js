@@ -2,7 +2,7 @@
 import { call, UserError } from '../lib/api.js'
 import { ask } from '../lib/dialog.js'
 import { add, fill, h } from '../lib/dom.js'
-import { bytes, exactBytes, shell } from '../lib/format.js'
+import { atoll, bytes, exactBytes } from '../lib/format.js'
 import { menu } from '../lib/menu.js'
 import { poller } from '../lib/poll.js'
 import { parseLimit } from '../lib/quantity.js'
@@ -61,7 +61,7 @@ function createUser() {
     ],
     run: async values => {
       const { name } = await call('UserService/CreateUser', { name: values.name.trim(), password: confirmedPassword(values), strict: true, admin: !!values.admin })
-      toast(`Added the user ${name}.`, shell('atoll', 'user', 'add', name, '--strict', values.admin && '--admin'))
+      toast(`Added the user ${name}.`, atoll('user add', [name], '--strict', values.admin && '--admin'))
     },
   })
 }
@@ -76,7 +76,7 @@ function changePassword({ name }) {
       const password = confirmedPassword(values)
       await call('UserService/UpdateUser', { name, password })
       if (name === currentSession()?.user) await logIn({ user: name, password }) // this session has ended too
-      toast(`Changed the password of ${name}.`, shell('atoll', 'user', 'passwd', name))
+      toast(`Changed the password of ${name}.`, atoll('user passwd', [name]))
     },
   })
 }
@@ -89,7 +89,7 @@ function changeQuota({ name, quotaBytes }) {
     fields: [{ name: 'quota', label: 'Quota', value: quotaBytes && exactBytes(quotaBytes), optional: true, placeholder: 'none' }],
     run: async ({ quota }) => {
       await call('NamespaceService/SetQuota', { user: name, bytes: await parseLimit('size', quota) })
-      toast(`Changed the quota of ${name}.`, shell('atoll', 'user', 'quota', name, quota.trim() || 'none'))
+      toast(`Changed the quota of ${name}.`, atoll('user quota', [name, quota.trim() || 'none']))
     },
   })
 }
@@ -117,7 +117,7 @@ function removeUser({ name }) {
     danger: true,
     run: async () => {
       await call('UserService/DeleteUser', { name })
-      toast(`Removed the user ${name}.`, shell('atoll', 'user', 'rm', name))
+      toast(`Removed the user ${name}.`, atoll('user rm', [name]))
     },
   })
 }

@@ -2,7 +2,7 @@
 import { call } from '../../lib/api.js'
 import { ask } from '../../lib/dialog.js'
 import { h } from '../../lib/dom.js'
-import { plural, shell } from '../../lib/format.js'
+import { atoll, plural } from '../../lib/format.js'
 import { parseLimit } from '../../lib/quantity.js'
 import { toast } from '../../lib/toast.js'
 import { facts } from '../../lib/widgets.js'
@@ -37,7 +37,7 @@ export function verify(remote, copy) {
     button: 'Verify',
     run: async ({ read, rate }) => {
       await call('RemoteService/VerifyRemote', { remote, copy: copy?.id, read: Boolean(read), rate: await parseLimit('rate', rate) })
-      toast(`Verifying ${subject}.`, shell('atoll', 'remote', 'verify', remote, copy?.id, read && '--read', rate && ['--rate', rate]))
+      toast(`Verifying ${subject}.`, atoll('remote verify', [remote, copy?.id], read && '--read', rate && ['--rate', rate]))
     },
   })
 }
@@ -56,14 +56,14 @@ async function restoreFields() {
  * Starts a restore. No task records what it left out or changed, so a dialog reports that.
  * @param {string} remote
  * @param {Record<string, string>} values of restoreFields
- * @param {object} selection the rest of the request
- * @param {Parameters<typeof shell>} words the same for the command line
+ * @param {Record<string, unknown> & {copies?: string[]}} selection the rest of the request
+ * @param {Parameters<typeof import('../../lib/format.js').shell>} flags the same for the command line
  */
-async function startRestore(remote, { versions, redundancy, rate }, selection, words) {
+async function startRestore(remote, { versions, redundancy, rate }, selection, flags) {
   const { tasks = [], notes, omitted = 0, cluster = {} } = await call('RemoteService/RestoreFromRemote',
     { remote, ...selection, versions: Boolean(versions), redundancy, rate: await parseLimit('rate', rate) })
   const title = tasks.length > 0 ? `Restoring ${plural(tasks.length, 'medium', 'media')}` : 'No medium is being restored'
-  toast(`${title}.`, shell('atoll', 'remote', 'restore', remote, ...words,
+  toast(`${title}.`, atoll('remote restore', [remote, ...selection.copies ?? []], ...flags,
     versions && '--versions', redundancy && ['--redundancy', redundancy], rate && ['--rate', rate]))
   if (!notes && !cluster.id) return
   const failures = omitted + (cluster.omitted ?? 0)
@@ -93,7 +93,7 @@ export async function restoreCopy(remote, copy) {
       ...await restoreFields(),
     ],
     run: ({ name, holes, ...values }) => startRestore(remote, values,
-      { copies: [copy.id], newName: name, allowHoles: Boolean(holes) }, [copy.id, '--as', name, holes && '--allow-holes']),
+      { copies: [copy.id], newName: name, allowHoles: Boolean(holes) }, ['--as', name, holes && '--allow-holes']),
   })
 }
 

@@ -1,7 +1,7 @@
 // The dialogs that add and remove a remote.
 import { call, UserError } from '../../lib/api.js'
 import { ask } from '../../lib/dialog.js'
-import { shell } from '../../lib/format.js'
+import { atoll } from '../../lib/format.js'
 import { parseLimit } from '../../lib/quantity.js'
 import { toast } from '../../lib/toast.js'
 
@@ -49,7 +49,7 @@ export function addRemote() {
       const rate = await parseLimit('rate', values.rate)
       const { store } = await call('RemoteService/AddRemote', { remote: { ...remote, name, address, rate }, existing })
       toast(`Added ${name}.${storeNotes[store] ?? ''}`,
-        shell('atoll', 'remote', 'add', name, address, given.flatMap(({ flag, value }) => value === true ? [flag] : [flag, value])))
+        atoll('remote add', [name, address], given.flatMap(({ flag, value }) => value === true ? [flag] : [flag, value])))
     },
   })
 }
@@ -67,7 +67,7 @@ export function removeRemote(name) {
     danger: true,
     run: async ({ force }) => {
       await call('RemoteService/RemoveRemote', { name, force: Boolean(force) })
-      toast(`Removed ${name}.`, shell('atoll', 'remote', 'rm', name, force && '--force'))
+      toast(`Removed ${name}.`, atoll('remote rm', [name], force && '--force'))
     },
   })
 }

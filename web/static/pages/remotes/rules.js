@@ -2,7 +2,7 @@
 import { call, UserError } from '../../lib/api.js'
 import { ask } from '../../lib/dialog.js'
 import { h } from '../../lib/dom.js'
-import { plural, shell } from '../../lib/format.js'
+import { atoll, plural } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
 import { Table } from '../../lib/table.js'
@@ -51,7 +51,7 @@ function editRule(rule, remotes) {
       const paths = lines.split(/\r?\n/).map(line => rule.paths?.includes(line) ? line : line.trim()).filter(Boolean)
       const all = paths.length === 0
       const { notes } = await call('RemoteService/SetRemoteRule', { name, remote, paths, all, keep })
-      toast(`Saved the rule ${name}.`, shell('atoll', 'remote', 'rule', 'set', name, remote, all ? '--all' : paths, '--keep', keep))
+      toast(`Saved the rule ${name}.`, atoll('remote rule set', [name, remote, ...all ? [] : paths], all && '--all', '--keep', keep))
       if (notes) ask({ title: `Saved the rule ${name}`, body: noteList(notes) })
     },
   })
@@ -69,7 +69,7 @@ const updates = {
  */
 async function updateRule({ name }, verb) {
   await call('RemoteService/UpdateRemoteRule', { name, ...updates[verb].change })
-  toast(`${updates[verb].done} the rule ${name}.`, shell('atoll', 'remote', 'rule', verb, name))
+  toast(`${updates[verb].done} the rule ${name}.`, atoll(`remote rule ${verb}`, [name]))
 }
 
 /** @param {Rule} rule */
@@ -81,7 +81,7 @@ function removeRule({ name }) {
     danger: true,
     run: async () => {
       await call('RemoteService/RemoveRemoteRule', { name })
-      toast(`Removed the rule ${name}.`, shell('atoll', 'remote', 'rule', 'rm', name))
+      toast(`Removed the rule ${name}.`, atoll('remote rule rm', [name]))
     },
   })
 }

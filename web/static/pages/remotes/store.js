@@ -1,7 +1,7 @@
 // The page of one store: its tasks and its copies.
 import { call } from '../../lib/api.js'
 import { add, fill, h, update } from '../../lib/dom.js'
-import { bytes, dateTime, plural, shell } from '../../lib/format.js'
+import { atoll, bytes, dateTime, plural } from '../../lib/format.js'
 import { filesLink, keysLink, titleQuery } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
 import { poller } from '../../lib/poll.js'
@@ -71,7 +71,7 @@ function unfinishedCard(remote, unfinished) {
   return card(cardHead('Unfinished copies'),
     noteList(unfinished.map(copy => `${copyLabel(copy)} holds ${bytes(copy.sentBytes)}`)),
     h('p', { class: 'soft' }, 'These are running or were interrupted. To delete those that this cluster does not continue:'),
-    command(shell('atoll', 'remote', 'prune', remote, '--unfinished')))
+    command(atoll('remote prune', [remote], '--unfinished')))
 }
 
 /**
