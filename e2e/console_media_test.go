@@ -3,7 +3,6 @@ package e2e_test
 import (
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 )
 
@@ -292,7 +291,7 @@ func consoleConnect(b *browser) {
 
 	b.s.atoll("s3", "bucket", "create", "connect-bucket")
 	b.open("#medium/connect-bucket")
-	b.seeIn(".cmd", "atoll s3 key create --bucket connect-bucket -q", "--endpoint-url http://"+b.s.args[slices.Index(b.s.args, "--s3")+1]+" s3 ls s3://connect-bucket")
+	b.seeIn(".cmd", "atoll s3 key create --bucket connect-bucket -q", "--endpoint-url http://"+b.s.s3Addr()+" s3 ls s3://connect-bucket")
 	b.look("bucket")
 
 	b.create("db", "connect-db")

@@ -224,6 +224,8 @@ func consoleAlgorithms(b *browser) {
 		{"files/paths", `m.showPath('%C3%A9%E9%0A%E2%80%AE%E4%B8%AD')`, `é\xE9\x0A\xE2\x80\xAE中`},
 		{"../lib/format", `m.atoll('volume create', ['-rf', '1G'], '--user', 'ann')`, "atoll volume create --user ann -- -rf 1G"},
 		{"../lib/format", `m.atoll('rm', ['a b'], '--now')`, "atoll rm 'a b' --now"},
+		{"../lib/buckets", `['a.b-c', '1.2.3.256', 'ab', 'Abc', 'a/bc', 'a..b', 'ab-', 'a--at', '1.2.3.4'].filter(m.isBucketName).join(' ')`, "a.b-c 1.2.3.256"},
+		{"../lib/buckets", `['abc', 'dir/abc', 'a--at--b'].filter(name => m.isBucket({name, properties: {'atoll.bucket': 'true'}})).join(' ')`, "abc"},
 		{"medium/connect", `m.databaseSnippets({name: 'a b'}, '[::]:7001').at(-1).slice(1).join('; ')`,
 			`redis-cli -h 127.0.0.1 -p 7001 --tls --cacert ca.pem --user root --askpass; SELECT "a b"`},
 	} {

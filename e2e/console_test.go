@@ -37,6 +37,7 @@ func TestConsole(t *testing.T) {
 			continue
 		}
 		b.runAs(user, "volume-"+user, consoleVolume)
+		b.runAs(user, "s3-"+user, consoleS3)
 		b.runAs(user, "bulk-"+user, consoleBulk)
 		b.runAs(user, "files-"+user, consoleFiles)
 		b.runAs(user, "history-"+user, consoleFileHistory)

@@ -1,4 +1,5 @@
 // The console's pages. Their addresses are "#PATH" and "#PATH/ARGUMENT", and never change.
+import { accessKeysPage } from '../pages/accesskeys.js'
 import { eventsPage } from '../pages/events.js'
 import { filesPage } from '../pages/files/page.js'
 import { homePage } from '../pages/home/page.js'
@@ -42,6 +43,10 @@ export const routes = [
   {
     path: 'db', title: 'Databases', group: 'Storage', key: 'd', icon: 'M3 4a5 2 0 1 0 10 0A5 2 0 1 0 3 4v8a5 2 0 0 0 10 0V4M3 8a5 2 0 0 0 10 0',
     page: mediaPage('db'),
+  },
+  {
+    path: 's3', title: 'S3 keys', group: 'Storage', key: 'k', icon: 'M5 8a3 3 0 1 0 0 6 3 3 0 0 0 0-6M7.2 8.8L13.5 2.5M11.5 4.5l2 2',
+    page: accessKeysPage,
   },
   {
     path: 'trash', title: 'Trash', group: 'Storage', key: 't', icon: 'M2.5 4h11M6 4V2h4v2M4 4l.5 10h7l.5-10',

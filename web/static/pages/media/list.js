@@ -1,5 +1,6 @@
 // The list of all volumes, file systems or databases.
 import { call, pagesOf } from '../../lib/api.js'
+import { isBucket } from '../../lib/buckets.js'
 import { add, h } from '../../lib/dom.js'
 import { bytes, diskClasses, redundancy } from '../../lib/format.js'
 import { filesLink, keysLink, mediumLink } from '../../lib/links.js'
@@ -44,6 +45,7 @@ function healthCell({ health }) {
 function nameCell(medium) {
   return [
     h('a', { href: mediumLink(medium.name) }, medium.name),
+    isBucket(medium) && [' ', pill('bucket')],
     medium.parent && [' ', pill('clone')],
     diskClasses(medium) && [' ', pill(diskClasses(medium))],
     medium.health && medium.health !== 'healthy' && h('div', { class: 'narrow' }, healthCell(medium)),
@@ -72,7 +74,7 @@ function mediaTable(kind, refresh) {
     noun: [noun, noun + 's'],
     key: medium => medium.id,
     label: medium => medium.name,
-    searchText: medium => `${medium.name} ${medium.owner ?? ''} ${medium.description ?? ''} ${medium.health === 'healthy' ? '' : medium.health ?? ''}`,
+    searchText: medium => [medium.name, medium.owner, medium.description, medium.health !== 'healthy' && medium.health, isBucket(medium) && 'bucket'].filter(Boolean).join(' '),
     sort: 'Name',
     empty: [h('h2', {}, `No ${noun}s yet`), h('p', {}, about), command(example)],
     bulkActions: [{ label: 'Snapshot…', run: snapshot }, { label: 'Move to trash…', run: remove, danger: true }],

@@ -1,9 +1,11 @@
 // The commands and addresses with which clients reach a medium.
 import { call } from '../../lib/api.js'
+import { isBucket } from '../../lib/buckets.js'
 import { fill, h } from '../../lib/dom.js'
 import { atoll, shell } from '../../lib/format.js'
 import { currentSession, isAdmin } from '../../lib/session.js'
-import { command } from '../../lib/widgets.js'
+import { button, cardHead, command } from '../../lib/widgets.js'
+import { createAccessKey } from '../accesskeys.js'
 import { fileURL } from '../files/gateway.js'
 
 /** @typedef {import('../../lib/types.js').Medium} Medium */
@@ -99,16 +101,16 @@ export function databaseSnippets({ name }, address) {
  * @param {AbortSignal} signal
  */
 export async function connectCard(element, medium, signal) {
-  fill(element, h('h2', {}, 'Connect'))
+  const bucket = isBucket(medium)
+  fill(element, bucket ? cardHead('Connect', button('New access key…', () => createAccessKey(medium))) : h('h2', {}, 'Connect'))
   /** @type {Snippet[]} */
   let snippets = []
   if (medium.kind === 'volume') snippets = volumeSnippets(medium)
   else if (medium.kind === 'fs') snippets = fileSystemSnippets(medium)
-  const isBucket = medium.properties?.['atoll.bucket'] === 'true'
-  if (medium.kind === 'db' || isBucket) {
+  if (medium.kind === 'db' || bucket) {
     /** @type {{processes?: Array<{answering?: boolean, redis?: string, s3?: string}>}} */
     const { processes = [] } = await call('ClusterService/GetStatus', {}, signal)
-    const [protocol, flag, make] = isBucket ? ['S3', /** @type {const} */ ('s3'), bucketSnippets] : ['Redis', /** @type {const} */ ('redis'), databaseSnippets]
+    const [protocol, flag, make] = bucket ? ['S3', /** @type {const} */ ('s3'), bucketSnippets] : ['Redis', /** @type {const} */ ('redis'), databaseSnippets]
     const address = processes.find(process => process.answering)?.[flag]
     if (address) snippets.unshift(...make(medium, address))
     else element.append(h('p', { class: 'soft' }, `This server does not listen for ${protocol} clients. Start it with --${flag} HOST:PORT.`))

@@ -1,11 +1,12 @@
 // A medium's figures and settings.
+import { isBucket } from '../../lib/buckets.js'
 import { copyLine } from '../../lib/copies.js'
 import { h } from '../../lib/dom.js'
 import { bytes, diskClasses, redundancy } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { isAdmin } from '../../lib/session.js'
 import { button, facts, when } from '../../lib/widgets.js'
-import { changeQuota, changeRedundancy, resize } from './edit.js'
+import { changeQuota, changeRedundancy, resize, toggleBucket } from './edit.js'
 import { changeLimits, describeLimits } from './limits.js'
 import { changeSchedule, describeSchedule } from './schedule.js'
 
@@ -34,7 +35,7 @@ export function details(medium, edit) {
    */
   const setting = (label, value, dialog) => {
     const change = dialog && button('Edit', () => edit(dialog), 'link')
-    if (change) change.ariaLabel = `Edit ${label.toLowerCase()}`
+    if (change) change.ariaLabel = `Edit ${label.replace(/^[A-Z](?=[a-z])/, first => first.toLowerCase())}`
     return [label, h('div', { class: 'setting' }, h('span', { class: !value && 'soft' }, value || 'none'), change)]
   }
   const volume = medium.kind === 'volume'
@@ -48,6 +49,7 @@ export function details(medium, edit) {
     ['Last copy', medium.remoteCopies?.map(copyLine)],
     setting('Quota', medium.quotaBytes && bytes(medium.quotaBytes), isAdmin() && changeQuota),
     volume && setting('Limits', describeLimits(medium), isAdmin() && changeLimits),
+    medium.kind === 'fs' && setting('S3 bucket', isBucket(medium) ? 'yes' : 'no', toggleBucket),
     ['Owner', medium.owner],
     ['Primary', medium.server],
     ['Clone of', medium.parent && parentLink(medium.parent)],

@@ -1,5 +1,6 @@
 // The dialogs that change a medium. Each reports whether it did.
 import { call, UserError } from '../../lib/api.js'
+import { bucketProperty, isBucket, isBucketName } from '../../lib/buckets.js'
 import { ask } from '../../lib/dialog.js'
 import { atoll, bytes, exactBytes, redundancy } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
@@ -51,6 +52,35 @@ export const changeQuota = ({ name, quotaBytes }) => ask({
     toast(`Changed the quota of ${name}.`, atoll('quota', [name, quota.trim() || 'none']))
   },
 })
+
+/** @type {Dialog} */
+export const toggleBucket = medium => {
+  const { name } = medium
+  /**
+   * @param {boolean} on
+   * @returns {Promise<void>}
+   */
+  const set = async on => {
+    await confirmIdentity(medium)
+    await call('NamespaceService/SetProperties', { path: name, properties: { [bucketProperty]: on ? 'true' : '' } })
+    toast(`${name} is ${on ? 'now' : 'no longer'} a bucket.`, atoll(`s3 bucket ${on ? 'enable' : 'disable'}`, [name]))
+  }
+  if (isBucket(medium)) {
+    return ask({ title: `Stop serving ${name} as a bucket?`, note: 'S3 clients lose access. The files stay.', button: 'Stop serving', danger: true, run: () => set(false) })
+  }
+  if (!isBucketName(name)) {
+    return ask({
+      title: `${name} cannot be a bucket`,
+      note: 'Rename it first. A bucket is outside any directory, and its name has 3 to 63 lower-case letters, digits, dots and hyphens as in a host name, without “--at--”.',
+    })
+  }
+  return ask({
+    title: `Serve ${name} as a bucket?`,
+    note: 'S3 clients can then use its files with an access key of its owner. From their first request on, releases without S3 cannot open it or its later versions.',
+    button: 'Serve as a bucket',
+    run: () => set(true),
+  })
+}
 
 /** @type {Dialog} */
 export const rename = ({ name }) => ask({

@@ -1,5 +1,6 @@
 // The page of one volume, file system or database.
 import { call } from '../../lib/api.js'
+import { isBucket } from '../../lib/buckets.js'
 import { add, fill, h, update } from '../../lib/dom.js'
 import { filesLink, keysLink } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
@@ -75,9 +76,11 @@ export async function mediumPage({ root, signal, argument, setSection }) {
   add(root, head(medium, edit), h('div', { class: 'cards' }, detailsCard, connect), health, tree.element, allocation?.element)
 
   const detailsPoller = poller(5, signal, async () => {
+    const wasBucket = isBucket(medium)
     medium = await call('VolumeService/GetVolume', { name }, signal)
     update(detailsCard, details(medium, edit))
     allocation?.setVolume(medium)
+    if (isBucket(medium) !== wasBucket) await contain(connect, connectCard(connect, medium, signal))
   })
   const versionsPoller = poller(10, signal, async () => {
     try {
