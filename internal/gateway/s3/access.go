@@ -20,10 +20,29 @@ func (q *request) authorize() error {
 		return errAccessDenied
 	}
 	err := q.permit(b, op.scope, op.writes, subject)
-	if err != nil && op.public && b.isPublic(op.scope, subject) {
+	switch q.unreadable = nil; {
+	case err == nil || !op.public:
+		return err
+	case b.isPublic(op.scope, subject):
+		return nil
+	case op.scope == objectScope && b.isPublic(listScope, subject):
+		q.unreadable = err
 		return nil
 	}
 	return err
+}
+
+// getIfReadable answers GET and HEAD. A client that may only list the key learns that it is missing, and nothing else.
+func (q *request) getIfReadable() error {
+	if q.unreadable == nil {
+		return q.getObject()
+	}
+	o, err := q.store.findKey(q.objectKey)
+	if err != nil {
+		return err
+	}
+	q.store.release(o.Ino)
+	return q.unreadable
 }
 
 // permit returns nil if the request's key may act on subject, which is an object's key or the prefix of a listing.

@@ -92,20 +92,23 @@ func (q *request) authenticateForm() error {
 var errFormPolicy = refuse(400, "InvalidPolicyDocument", "The policy is not JSON in base64 with an expiration and valid conditions.")
 
 // checkPolicy requires that the policy has not expired, that its conditions hold, and that each field has one.
+// A checksum needs none: the signer cannot know it, and it can only get the file refused.
 func (f *form) checkPolicy(now time.Time) error {
-	var policy struct {
-		Expiration time.Time
-		Conditions []json.RawMessage
-	}
+	var (
+		policy     map[string]json.RawMessage // A struct would also take these names in upper case.
+		expiration time.Time
+		list       []json.RawMessage
+	)
 	text, err := base64.StdEncoding.DecodeString(f.fields["policy"])
-	if err != nil || json.Unmarshal(text, &policy) != nil || policy.Expiration.IsZero() || policy.Conditions == nil {
+	if err != nil || json.Unmarshal(text, &policy) != nil || json.Unmarshal(policy["expiration"], &expiration) != nil ||
+		json.Unmarshal(policy["conditions"], &list) != nil || expiration.IsZero() || list == nil {
 		return errFormPolicy
 	}
-	if now.After(policy.Expiration) {
+	if now.After(expiration) {
 		return accessDenied("The policy has expired.")
 	}
 	covered := map[string]bool{"policy": true, "x-amz-signature": true}
-	for _, raw := range policy.Conditions {
+	for _, raw := range list {
 		conditions, err := parseFormCondition(raw)
 		for i := 0; i < len(conditions) && err == nil; i++ {
 			err = f.checkCondition(conditions[i], covered)
@@ -115,7 +118,7 @@ func (f *form) checkPolicy(now time.Time) error {
 		}
 	}
 	for name := range f.fields {
-		if !covered[name] && !strings.HasPrefix(name, "x-ignore-") {
+		if !covered[name] && !strings.HasPrefix(name, "x-ignore-") && !hasPrefixFold(name, checksumPrefix) {
 			return accessDenied("The policy has no condition for the field %.100q.", name)
 		}
 	}

@@ -116,21 +116,35 @@ func (b *endingBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// formOf returns alice's upload of a form.
-func formOf(t *testing.T, content string) *http.Request {
+const formPolicy = `{"expiration":"2999-01-01T00:00:00Z","conditions":[{"bucket":"alice"},{"key":"new"},
+	["starts-with","$x-amz-algorithm",""],["starts-with","$x-amz-credential",""]]}`
+
+// formOf returns alice's upload of a form. more alternates the names and values of other fields.
+func formOf(t *testing.T, policy, content string, more ...string) *http.Request {
 	c := credential{"alice", "20260101", "region"}
-	policy := base64.StdEncoding.EncodeToString([]byte(`{"expiration":"2999-01-01T00:00:00Z","conditions":[{"bucket":"alice"},{"key":"new"},
-		["starts-with","$x-amz-algorithm",""],["starts-with","$x-amz-credential",""]]}`))
+	policy = base64.StdEncoding.EncodeToString([]byte(policy))
 	var body strings.Builder
 	w := multipart.NewWriter(&body)
-	for field := range slices.Chunk([]string{
-		"key", "new", "policy", policy, "x-amz-algorithm", signatureV4, "x-amz-credential", c.id + "/" + c.scope(),
+	for field := range slices.Chunk(append(more,
+		"key", "new", "policy", policy, "x-amz-algorithm", signatureV4, "x-amz-credential", c.id+"/"+c.scope(),
 		"x-amz-signature", hex.EncodeToString(mac(newSigner("secret", c, time.Time{}).key, policy)), "file", content,
-	}, 2) {
+	), 2) {
 		no(t, w.WriteField(field[0], field[1]))
 	}
 	no(t, w.Close())
 	return requestOf("", "POST", "/alice", body.String(), "Content-Type", w.FormDataContentType())
+}
+
+func TestFormPolicies(t *testing.T) {
+	g := newGuarded(t)
+	for _, name := range []string{"expiration", "conditions"} {
+		g.want(400, "InvalidPolicyDocument", formOf(t, strings.Replace(formPolicy, name, strings.ToUpper(name), 1), "hi"))
+	}
+	g.want(403, "expired", formOf(t, strings.Replace(formPolicy, "2999", "1999", 1), "hi"))
+	g.want(403, "no condition", formOf(t, formPolicy, "hi", "x-amz-meta-a", "b"))
+	g.want(400, "BadDigest", formOf(t, formPolicy, "ho", "x-amz-checksum-crc32", "2JMqrA=="))
+	g.want(404, "NoSuchKey", requestOf("alice", "GET", "/alice/new", ""))
+	g.want(204, "", formOf(t, formPolicy, "hi", "x-amz-checksum-crc32", "2JMqrA=="))
 }
 
 func TestKeyEndsDuringTheBody(t *testing.T) {
@@ -145,7 +159,7 @@ func TestKeyEndsDuringTheBody(t *testing.T) {
 		requestOf("alice", "DELETE", "/alice/old", "ignored"),
 		requestOf("alice", "POST", "/alice?delete", "<Delete><Object><Key>old</Key></Object>"+large[:smallBuffer]+"</Delete>"),
 		requestOf("alice", "PUT", "/alice?policy", `{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::alice/*"}}`),
-		formOf(t, large),
+		formOf(t, formPolicy, large),
 	} {
 		r.Body = &endingBody{r.Body, r.ContentLength, &g.revoked}
 		g.want(403, "InvalidAccessKeyId", r)
@@ -299,6 +313,25 @@ func TestTagsAreNotPublic(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestPublicListingTellsOnlyWhatIsMissing(t *testing.T) {
+	g := newGuarded(t)
+	g.rules.Public = []grant{{Prefix: "listed/", List: true}}
+	g.want(200, "", requestOf("alice", "PUT", "/alice/listed/k", "x"))
+	for _, user := range []string{"", "bob"} {
+		for _, method := range []string{"GET", "HEAD"} {
+			g.want(404, "", requestOf(user, method, "/alice/listed/missing", ""))
+			g.want(403, "", requestOf(user, method, "/alice/missing", ""))
+			g.want(403, "", requestOf(user, method, "/alice/listed/k", ""))
+			g.want(403, "", requestOf(user, method, "/alice/listed/k", "", "If-None-Match", "*"))
+		}
+		for _, target := range []string{"/alice/listed/k", "/alice/listed/missing"} {
+			g.want(403, "AccessDenied", requestOf(user, "GET", target+"?attributes", ""))
+			g.want(403, "AccessDenied", requestOf(user, "DELETE", target, ""))
+		}
+	}
+	g.want(403, "AccessDenied", requestOf("bob", "PUT", "/bob/copy", "", headerCopySource, "alice/listed/k"))
 }
 
 func TestStrangersCannotTellWhichBucketsExist(t *testing.T) {

@@ -40,9 +40,10 @@ type request struct {
 	form                  *form
 
 	// Each try sets these fields.
-	bucket Bucket
-	visit  Visit
-	store  store
+	bucket     Bucket
+	visit      Visit
+	store      store
+	unreadable error // unreadable is the refusal for a client that may list the object but not read it.
 
 	committed bool // The request may have changed something, so it must not be retried.
 	status    int  // status is 0 until the answer begins.
