@@ -43,6 +43,10 @@ func (c *cluster) limitedKeys(t *testing.T, b client) {
 	inside.want("AccessDenied", "PUT", "in/c", "", "X-Amz-Copy-Source", b.bucket+"/out")
 	inside.want("AccessDenied", "POST", "?delete", "<Delete><Object><Key>out</Key></Object></Delete>")
 	inside.in("another").want("AccessDenied", "PUT", "", "")
+	beside := c.bucket(t, "limited-keys-beside")
+	beside.want(200, "PUT", "in/a", "beside")
+	beside.as(inside).want("AccessDenied", "GET", "in/a", "")
+	inside.want("AccessDenied", "PUT", "in/c", "", "X-Amz-Copy-Source", beside.bucket+"/in/a")
 
 	bob := key(&atollv1.CreateAccessKeyRequest{User: "bob"})
 	bob.want("AccessDenied", "GET", "out", "")
@@ -143,6 +147,7 @@ func (c *cluster) public(t *testing.T, b client) {
 	b.want(200, "PUT", "?cors", `<CORSConfiguration><CORSRule><AllowedOrigin>https://*.test</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>`)
 	h := anyone.want(200, "GET", "www/page?v=2", "", "Origin", "https://a.test").header
 	wantEqual(t, "the sandbox and the origin", h.Get("Content-Security-Policy")+" "+h.Get("Access-Control-Allow-Origin"), "sandbox https://a.test")
+	wantEqual(t, "the guessing of types", h.Get("X-Content-Type-Options"), "nosniff")
 	anyone.want(200, "OPTIONS", "x", "", "Origin", "https://a.test", "Access-Control-Request-Method", "GET")
 	anyone.want(403, "OPTIONS", "x", "", "Origin", "https://a.test", "Access-Control-Request-Method", "PUT")
 	for _, request := range [][2]string{{"GET", "secret"}, {"GET", "?prefix=www/"}, {"PUT", "www/page"}, {"GET", "www/page?tagging"}, {"GET", "?policy"}} {

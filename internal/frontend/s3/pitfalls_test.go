@@ -36,6 +36,7 @@ func TestProtocol(t *testing.T) {
 		"whole-objects": (*cluster).wholeObjects, "shared-parts": (*cluster).sharedParts, "repeated-parts": (*cluster).repeatedParts,
 		"chunks": (*cluster).chunks, "part-checksums": (*cluster).partChecksums, "encodings": (*cluster).encodings, "leftovers": (*cluster).leftovers,
 		"kept-versions": (*cluster).keptVersions, "reserved": (*cluster).reserved, "ended-once": (*cluster).endedOnce, "former": (*cluster).former,
+		"durable": (*cluster).durable, "signed-trailers": (*cluster).signedTrailers,
 
 		"limited-keys": (*cluster).limitedKeys, "signatures": (*cluster).signatures, "forms": (*cluster).forms, "public": (*cluster).public,
 		"unimplemented": (*cluster).unimplemented, "reads": (*cluster).reads, "copies": (*cluster).copies, "versions": (*cluster).versions,
@@ -310,13 +311,59 @@ func (c *cluster) chunks(t *testing.T, b client) {
 	unsigned("BadDigest", "2\r\nhi\r\n0\r\nx-amz-checksum-crc32:AAAAAA==\r\n\r\n")
 	unsigned("MalformedTrailerError", "2\r\nhi\r\n0\r\n\r\n")
 	unsigned("IncompleteBody", "2\r\nhi\r\n")
-	sum := sha256.New()
-	r := signer.StreamingSignV4(b.request("PUT", "u", content), b.id, b.secret, "", region, int64(len(content)), time.Now().UTC(), hasher{sum, sum.Sum, sum.Reset})
-	encoded, err := io.ReadAll(r.Body)
-	noError(t, err)
-	r.Body, r.GetBody = io.NopCloser(strings.NewReader(strings.Replace(string(encoded), "01234567890123", "01234567890124", 1))), nil
-	b.expect("SignatureDoesNotMatch", r)
+	b.expect("SignatureDoesNotMatch", b.signChunks(b.request("PUT", "u", content), "01234567890123", "01234567890124"))
 	b.wantList("", "k")
+}
+
+// signChunks signs a request's body in chunks, and then replaces a text in it.
+func (b client) signChunks(r *http.Request, old, replacement string) *http.Request {
+	sum := sha256.New()
+	r = signer.StreamingSignV4(r, b.id, b.secret, "", region, r.ContentLength, time.Now().UTC(), hasher{sum, sum.Sum, sum.Reset})
+	encoded, err := io.ReadAll(r.Body)
+	noError(b.t, err)
+	r.Body, r.GetBody = io.NopCloser(strings.NewReader(strings.Replace(string(encoded), old, replacement, 1))), nil
+	return r
+}
+
+func (c *cluster) signedTrailers(t *testing.T, b client) {
+	right := minio.ChecksumCRC32.EncodeToString([]byte("hi"))
+	put := func(want any, signed string) {
+		t.Helper()
+		r := b.request("PUT", "k", "hi")
+		r.Trailer = http.Header{"X-Amz-Checksum-Crc32": {signed}}
+		b.expect(want, b.signChunks(r, signed, right))
+	}
+	put("SignatureDoesNotMatch", "AAAAAA==")
+	b.wantList("", "")
+	put(200, right)
+}
+
+// The primary loses its memory after each change, before a read could sync it.
+func (c *cluster) durable(t *testing.T, b client) {
+	b = b.at(c.primary)
+	change := func(want any, method, target, body string) response {
+		t.Helper()
+		defer clienttest.LoseCache(t, c.primary, b.bucket)
+		return b.want(want, method, target, body)
+	}
+	change(200, "PUT", "a", "content")
+	change(200, "PUT", "b", "")
+	change(200, "PUT", "dir/", "")
+	b.wantList("", "a|b|dir/")
+	change(200, "PUT", "a?tagging", "<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>")
+	wantEqual(t, "the tag", b.want(200, "GET", "a?tagging", "").field("Value"), "v")
+	change(204, "DELETE", "a", "")
+	b.wantList("", "b|dir/")
+	change(200, "POST", "?delete", "<Delete><Object><Key>b</Key></Object></Delete>")
+	b.wantList("", "dir/")
+
+	upload := "k?uploadId=" + change(200, "POST", "k?uploads", "").field("UploadId")
+	change(200, "PUT", upload+"&partNumber=1", "part")
+	change(200, "POST", upload, completion("<Part><PartNumber>1</PartNumber><ETag>"+etagOf("part")+"</ETag></Part>"))
+	b.wantContent("k", "part")
+	upload = "k?uploadId=" + b.createUpload("k")
+	change(204, "DELETE", upload, "")
+	b.want("NoSuchUpload", "GET", upload, "")
 }
 
 func (c *cluster) partChecksums(t *testing.T, b client) {

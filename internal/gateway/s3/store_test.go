@@ -54,6 +54,9 @@ func (s store) listAll(t *testing.T, l listing) (all []string) {
 		for _, o := range p.objects {
 			entries = append(entries, o.key)
 		}
+		if !slices.IsSorted(p.prefixes) || !slices.IsSorted(entries[len(p.prefixes):]) {
+			t.Fatalf("%+v: the page %q is out of order", l, entries)
+		}
 		slices.Sort(entries)
 		if all, l.after = append(all, entries...), p.last; !p.truncated {
 			return all
