@@ -26,6 +26,7 @@ from_conda() {
 if [ -n "${ATOLL_LONG:-}" ] || [ "${ATOLL_TIER:-}" = extended ]; then
   want+=(rclone restic haproxy openssl)
   command -v etcd >/dev/null || from_conda etcd 3 || want+=(etcd-server etcd-client)
+  from_conda aws 2.36 awscli || echo "cannot install the AWS CLI; its test will say so" >&2
   from_conda redis-server 7.4 || echo "cannot install Redis 7.4; the tests of field expiry will say so" >&2
 fi
 [ $# -eq 0 ] || want=("$@")
