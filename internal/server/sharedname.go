@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/url"
 	"regexp"
+	"strings"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -28,6 +29,9 @@ func (c *Config) checkSharedNames() error {
 		if ip := net.ParseIP(name); ip.IsUnspecified() || ip == nil && !hostName.MatchString(name) || len(name) > maxSharedNameBytes {
 			return c.refuse("shared-name", "%q: want one IP address or a host name of at most %d characters, without a port", name, maxSharedNameBytes)
 		}
+	}
+	if name, _, _ := net.SplitHostPort(c.S3); name != "" && net.ParseIP(name) == nil && (!hostName.MatchString(strings.TrimSuffix(name, ".")) || len(name) > maxSharedNameBytes) {
+		return c.refuse("s3", "%q cannot be in a certificate: want an IP address without a zone, or a host name of at most %d characters", name, maxSharedNameBytes)
 	}
 	if len(c.SharedNames)+2*len(c.S3Domains) > maxSharedNames { // A domain also needs its wildcard.
 		return c.refuse("s3-domain", "want at most %d domains, and one less for every two shared names", maxSharedNames/2)

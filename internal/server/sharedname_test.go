@@ -32,6 +32,16 @@ func TestS3DomainIsValidated(t *testing.T) {
 	}
 }
 
+func TestS3HostFitsACertificate(t *testing.T) {
+	for addr, valid := range map[string]bool{
+		"none": true, ":9000": true, "[::]:9000": true, "s3.example.com.:9000": true, "[fe80::1%eth0]:9000": false, strings.Repeat("a", 65) + ":9000": false,
+	} {
+		if err := (&Config{S3: addr}).checkSharedNames(); (err == nil) != valid {
+			t.Errorf("%q: %v", addr, err)
+		}
+	}
+}
+
 // Clients that trust the cluster's CA can use every address of S3, also at a server without the CA's key.
 func TestCertificateHasTheNamesOfS3(t *testing.T) {
 	tiertest.Standard(t)

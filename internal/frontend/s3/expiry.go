@@ -24,8 +24,8 @@ type expiry struct {
 	clock gateway.Clock // Only expireUntil uses it.
 
 	mu sync.Mutex
-	// used has the buckets that were opened here since the last pass. Others stay closed, so their abandoned uploads
-	// go after their next use.
+	// used has the buckets that were opened here since the last pass, or in which that has left uploads. Others stay
+	// closed, so after a restart their abandoned uploads wait for their next use.
 	used      map[string]bool
 	requested map[string]bool // These buckets have new rules.
 }
@@ -91,8 +91,12 @@ func (f *Frontend) dueBuckets(ctx context.Context) map[string]bool {
 func (f *Frontend) expire(ctx context.Context, names map[string]bool) {
 	f.expiry.clock.Read(time.Now())
 	for name := range names {
-		err := f.gateway.Expire(context.WithValue(ctx, upkeepKey{}, true), name, f.expiry.clock)
-		if err != nil && !errors.Is(err, atoll.ErrNotExist) && ctx.Err() == nil {
+		unfinished, err := f.gateway.Expire(context.WithValue(ctx, upkeepKey{}, true), name, f.expiry.clock)
+		failed := err != nil && !errors.Is(err, atoll.ErrNotExist) && ctx.Err() == nil
+		if unfinished || failed && !errors.Is(err, atoll.ErrReadOnly) {
+			f.expiry.note(name)
+		}
+		if failed {
 			f.env.Log.Warn("expired objects not deleted; retrying in an hour", "bucket", name, "err", err)
 		}
 	}

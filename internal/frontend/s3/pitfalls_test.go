@@ -397,6 +397,13 @@ func (c *cluster) encodings(t *testing.T, b client) {
 		proxied.URL.RawPath = ""
 		wantEqual(t, "the content", b.expect(200, proxied).body, key)
 	}
+	wantEqual(t, "a plain marker with a control character", b.want(200, "GET", "?max-keys=1", "").field("NextMarker"), "&#x1;&#x3c;")
+	wantEqual(t, "the prefix of a first listing", b.want(200, "GET", "?encoding-type=url&prefix=a%2B%25", "").field("Prefix"), "a%2B%25")
+	files, leave := c.files(t, b.bucket)
+	defer leave()
+	clienttest.Succeeds(t)(files.Make(fs.Root, "z\xe9", fs.Make{Mode: syscall.S_IFREG}))
+	b.want("InvalidArgument", "GET", "?prefix=z", "")
+	b.wantList("encoding-type=url&prefix=z", "z%E9")
 	hosted := b.request("GET", "", "")
 	hosted.Host, hosted.URL.Path = b.bucket+".s3.test", "/a b"
 	wantEqual(t, "the content at a virtual host", b.expect(200, b.sign(hosted)).body, "a b")

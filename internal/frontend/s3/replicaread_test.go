@@ -77,7 +77,8 @@ func TestLargeReadsAtAnotherServer(t *testing.T) {
 
 	// The object is larger than the sockets' buffers, so the gateway still needs pieces after each change.
 	across := func(change func()) (string, error) {
-		resp, err := http.DefaultClient.Do(b.sign(b.request("GET", "k", "")))
+		fresh := &http.Transport{DisableKeepAlives: true} // The buffer of a used connection may have grown.
+		resp, err := fresh.RoundTrip(b.sign(b.request("GET", "k", "")))
 		noError(t, err)
 		defer resp.Body.Close()
 		change()

@@ -83,7 +83,7 @@ func (b *body) rewind() bool {
 	return !b.tail.touched
 }
 
-// passedOn ends a try, and reports whether that has read the whole body. Until then no upload takes effect (OB1).
+// passedOn ends a try, and reports whether that has read the whole body. Until then only a form can take effect (OB1).
 func (b *body) passedOn() bool {
 	if b.rewind() {
 		return b.complete
@@ -92,6 +92,9 @@ func (b *body) passedOn() bool {
 	defer b.tail.mu.Unlock()
 	return b.tail.ended
 }
+
+// cutShort ends a try, and reports whether that has read only a part of the body.
+func (b *body) cutShort() bool { return !b.rewind() && !b.passedOn() }
 
 // tail reads from the client. An HTTP transport may still call it after its try has ended.
 type tail struct {

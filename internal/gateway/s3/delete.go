@@ -69,6 +69,8 @@ func (q *request) deleteObjects() error {
 		}
 		if failures[i] = err; transient(err) {
 			return err
+		} else if err != nil && describe(err).status == http.StatusInternalServerError {
+			q.Log.WarnContext(q.ctx, "S3 object not deleted", "id", q.id, "err", err)
 		}
 	}
 	if err := q.store.SyncObjects(); err != nil {

@@ -30,19 +30,19 @@ func (c Clock) passed(at time.Time, o object) bool {
 }
 
 // Expire deletes the objects and aborts the uploads of a bucket that are due by a clock. It does nothing
-// if another server is the bucket's primary.
-func (g *Gateway) Expire(ctx context.Context, name string, clock Clock) (err error) {
+// if another server is the bucket's primary. unfinished says that uploads remain for a later pass.
+func (g *Gateway) Expire(ctx context.Context, name string, clock Clock) (unfinished bool, err error) {
 	b, err := g.Backend.Find(ctx, name)
 	if err != nil {
-		return err
+		return false, err
 	}
 	visit, err := g.Backend.Open(ctx, nil, b, true)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer func() { visit.Leave(transient(err)) }()
 	if visit.Primary != nil {
-		return nil
+		return false, nil
 	}
 	s := store{visit.Files}
 	err = s.eachUpload(func(id string, upload object) error {
@@ -51,10 +51,12 @@ func (g *Gateway) Expire(ctx context.Context, name string, clock Clock) (err err
 			due = time.Unix(0, upload.Ctime).Add(time.Hour)
 		}
 		if !clock.passed(due, upload) || !upload.IsDir() {
+			unfinished = unfinished || upload.IsDir()
 			return ctx.Err()
 		}
 		release, err := s.claimUpload(ctx, id)
 		if err != nil { // A completion is under way.
+			unfinished = true
 			return ctx.Err()
 		}
 		defer release()
@@ -63,7 +65,7 @@ func (g *Gateway) Expire(ctx context.Context, name string, clock Clock) (err err
 	if slices.ContainsFunc(b.Rules.Lifecycle, func(r lifecycleRule) bool { return r.Expiration != nil }) {
 		err = errors.Join(err, g.expireObjects(ctx, s, b, clock))
 	}
-	return cmp.Or(err, s.SyncObjects())
+	return unfinished, cmp.Or(err, s.SyncObjects())
 }
 
 func (g *Gateway) expireObjects(ctx context.Context, s store, b Bucket, clock Clock) error {

@@ -20,7 +20,8 @@ func TestExpiryDoubtsTheClock(t *testing.T) {
 		for _, after := range readings {
 			clock.Read(time.Now().Add(after))
 		}
-		no(t, g.Expire(t.Context(), "", clock))
+		_, err := g.Expire(t.Context(), "", clock)
+		no(t, err)
 		uploads, err := s.firstUploads(listing{limit: maxPage}, "")
 		no(t, err)
 		if objects := s.listAll(t, listing{limit: maxPage}); len(objects) != 1 || len(uploads) != 1 {

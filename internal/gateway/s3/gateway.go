@@ -21,6 +21,8 @@ const (
 	takeoverRetry = 100 * time.Millisecond
 	// idle is how long a client may take to send or take the next bytes.
 	idle = time.Minute
+	// refusalPause is how long a sender has to notice that its upload was refused.
+	refusalPause = 500 * time.Millisecond
 )
 
 // Key is a valid access key.
@@ -124,6 +126,11 @@ func (q *request) serve() {
 	}
 	if err != nil {
 		q.fail(err)
+	}
+	// Closing with unread data resets the connection, and the sender may see that before the refusal. Package http
+	// pauses for this reason, but not after "100 Continue".
+	if q.status >= 400 && q.r.Header.Get("Expect") != "" && q.body.cutShort() && http.NewResponseController(q.w).Flush() == nil {
+		_ = retry.Sleep(q.ctx, refusalPause) // The server may stop sooner.
 	}
 }
 

@@ -12,7 +12,8 @@ import (
 //
 //	1 byte   magic "O"
 //	1 byte   version (1)
-//	number   the file's change stamp to which the next six fields belong
+//	number   the file's change stamp to which the next six fields belong; of a directory,
+//	         when it was put, in nanoseconds since 1970, or 0
 //	text     ETag, without quotes
 //	text     checksum's algorithm
 //	text     checksum's form: FULL_OBJECT or COMPOSITE

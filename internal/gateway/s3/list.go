@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/base64"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
@@ -43,6 +44,21 @@ type page struct {
 	prefixes  []string
 	last      string
 	truncated bool
+}
+
+// notText finds a key or prefix that is not in UTF-8, which a mount can make.
+func (p page) notText() (key string, found bool) {
+	for _, o := range p.objects {
+		if !utf8.ValidString(o.key) {
+			return o.key, true
+		}
+	}
+	for _, prefix := range p.prefixes {
+		if !utf8.ValidString(prefix) {
+			return prefix, true
+		}
+	}
+	return "", false
 }
 
 // list returns a page of objects and common prefixes.
@@ -103,6 +119,9 @@ func (q *request) replyPage(root, element string, l listing, head func(*document
 	if err != nil {
 		return err
 	}
+	if key, found := p.notText(); found && q.query.Get("encoding-type") == "" {
+		return invalidArgument("The name %.100q is not in UTF-8. List it with encoding-type=url.", key)
+	}
 	defer q.claim.WatchStall(q.interruptWrite)()
 	return q.reply(root, func(d *document) {
 		d.Grow(256 * len(p.objects))
@@ -114,7 +133,7 @@ func (q *request) replyPage(root, element string, l listing, head func(*document
 		d.flag("IsTruncated", p.truncated)
 		for _, o := range p.objects {
 			d.element(element, func() {
-				d.text("Key", l.encode(o.key))
+				d.key("Key", l.encode(o.key))
 				d.time("LastModified", unixTime(o.mtime))
 				d.text("ETag", o.etag)
 				d.number("Size", o.size)
@@ -128,7 +147,7 @@ func (q *request) replyPage(root, element string, l listing, head func(*document
 
 func writePrefixes(d *document, l listing, prefixes []string) {
 	for _, prefix := range prefixes {
-		d.element("CommonPrefixes", func() { d.text("Prefix", l.encode(prefix)) })
+		d.element("CommonPrefixes", func() { d.key("Prefix", l.encode(prefix)) })
 	}
 }
 
@@ -141,9 +160,13 @@ func (q *request) listObjects() error {
 		return err
 	}
 	return q.replyPage("ListBucketResult", "Contents", l, func(d *document, p page) {
-		d.text("Prefix", l.prefix) // The SDKs do not decode this element of the first listing.
+		prefix := l.prefix
+		if q.query.Get("encoding-type") != "" { // Some SDKs decode this element and some do not, so only what decoding changes is escaped.
+			prefix = strings.NewReplacer("%", "%25", "+", "%2B").Replace(prefix)
+		}
+		d.text("Prefix", prefix)
 		if d.text("Marker", l.encode(l.after)); p.truncated {
-			d.text("NextMarker", l.encode(p.last))
+			d.key("NextMarker", l.encode(p.last))
 		}
 	}, func(d *document) { d.user("Owner", q.bucket.Owner) })
 }
@@ -188,7 +211,7 @@ func (q *request) listVersions() error {
 		d.text("Prefix", l.encode(l.prefix))
 		d.text("KeyMarker", l.encode(l.after))
 		if d.text("VersionIdMarker", q.query.Get("version-id-marker")); p.truncated {
-			d.text("NextKeyMarker", l.encode(p.last))
+			d.key("NextKeyMarker", l.encode(p.last))
 			d.text("NextVersionIdMarker", nullVersion)
 		}
 	}, func(d *document) {

@@ -35,7 +35,7 @@ func newObject(o fs.Object) (object, error) {
 	l, err := decodeLabel(o.Label)
 	switch {
 	case o.IsDir():
-		o.Size, o.Mtime, l.etag = 0, o.Btime, emptyMD5
+		o.Size, o.Mtime, l.etag = 0, max(o.Btime, int64(l.stamp)), emptyMD5
 	case l.etag == "" || l.stamp != o.Stamp: // Something other than S3 has written the file (OB3).
 		identity := fmt.Sprint(o.Ino, o.Btime, o.Stamp)
 		if o.Stamp == 0 {
@@ -322,6 +322,7 @@ func (s store) publish(ctx context.Context, ino uint64, p path, l label, c condi
 // putDir durably makes a directory an object.
 func (s store) putDir(p path, l label, c condition) (object, error) {
 	var o fs.Object
+	l.stamp = uint64(time.Now().UnixNano()) // The directory may be much older than its key.
 	err := s.inDirs(p.names, func(dir uint64) error {
 		return s.Relabel(dir, true, func(old fs.Object) (string, error) {
 			o = old

@@ -147,11 +147,30 @@ func TestExpiry(t *testing.T) {
 		var clock Clock
 		clock.Read(time.Now().Add(step.after))
 		clock.Read(time.Now().Add(step.after + clockDoubt))
-		no(t, g.Expire(t.Context(), "", clock))
+		unfinished, err := g.Expire(t.Context(), "", clock)
+		no(t, err)
 		uploads, err := s.firstUploads(listing{limit: maxPage}, "")
 		no(t, err)
+		if unfinished != (len(uploads) > 0) {
+			t.Errorf("after %v, with %d uploads, a later pass is needed: %v", step.after, len(uploads), unfinished)
+		}
 		if objects := s.listAll(t, listing{limit: maxPage}); len(objects) != step.objects || step.uploads >= 0 && len(uploads) != step.uploads {
 			t.Errorf("after %v there are %q and %v", step.after, objects, uploads)
 		}
 	}
+}
+
+// The age of the key a/ counts from its PUT, not from the first object below it.
+func TestDirectoryKeyIsAsOldAsItsPut(t *testing.T) {
+	s := newStore(t)
+	no(t, s.putEmpty(t.Context(), "logs/a"))
+	before := time.Now().UnixNano()
+	_, err := s.putDir(path{[]string{"logs"}, true}, label{}, condition{})
+	no(t, err)
+	o, err := s.findKey("logs/")
+	no(t, err)
+	if o.Mtime < before {
+		t.Errorf("the key is %v older than its PUT", time.Duration(before-o.Mtime))
+	}
+	s.release(o.Ino)
 }

@@ -348,7 +348,7 @@ func (q *request) listUploads() error {
 		d.text("Prefix", l.encode(l.prefix))
 		d.text("KeyMarker", l.encode(l.after))
 		if d.text("UploadIdMarker", q.query.Get("upload-id-marker")); truncated {
-			d.text("NextKeyMarker", l.encode(list[len(list)-1].key))
+			d.key("NextKeyMarker", l.encode(list[len(list)-1].key))
 			d.text("NextUploadIdMarker", list[len(list)-1].id)
 		}
 		d.number("MaxUploads", int64(l.limit))
@@ -362,7 +362,7 @@ func (q *request) listUploads() error {
 				continue
 			}
 			d.element("Upload", func() {
-				d.text("Key", l.encode(u.key))
+				d.key("Key", l.encode(u.key))
 				q.writeUpload(d, u.id, u.checksum)
 				d.time("Initiated", unixTime(u.begun))
 			})

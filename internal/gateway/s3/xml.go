@@ -51,6 +51,21 @@ func (d *document) text(name, value string) {
 	d.tag("</", name)
 }
 
+// key is text for a value by which a client goes on. A character that XML 1.0 lacks becomes a reference, as at Amazon.
+// Most parsers refuse that, whereas text's replacement would name another key.
+func (d *document) key(name, value string) {
+	lacking := func(r rune) bool { return r < ' ' || r == 0xfffe || r == 0xffff }
+	if !strings.ContainsFunc(value, lacking) {
+		d.text(name, value)
+		return
+	}
+	d.element(name, func() {
+		for _, r := range value {
+			d.WriteString("&#x" + strconv.FormatInt(int64(r), 16) + ";")
+		}
+	})
+}
+
 func (d *document) optional(name, value string) {
 	if value != "" {
 		d.text(name, value)

@@ -5,9 +5,42 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
+
+// The refusal of a large upload reaches its client, who is still sending, through a gateway that is too.
+func TestRefusalsEndForwardedUploads(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	c := startCluster(t)
+	b, content := c.bucket(t, "small"), string(make([]byte, 32<<20))
+	putLarge := func() string {
+		got, err := b.do("PUT", "large", content, "X-Amz-Content-Sha256", "UNSIGNED-PAYLOAD", "Expect", "100-continue")
+		noError(t, err)
+		return got.field("Code")
+	}
+	b.want(200, "PUT", "kept", "old")
+	files, leave := c.files(t, b.bucket)
+	defer leave()
+	noError(t, files.SetQuota(fs.Root, fs.Quota{Bytes: 2 << 20}))
+	wantEqual(t, "the refusal by a directory's quota", putLarge(), "QuotaExceeded")
+	b.wantList("", "kept")
+
+	noError(t, files.SetQuota(fs.Root, fs.Quota{}))
+	clienttest.Succeeds(t)(c.root.Names.SetQuota(t.Context(), &atollv1.SetQuotaRequest{Name: b.bucket, Bytes: 4 << 20}))
+	clienttest.Eventually(t, "the medium's quota refuses", func() bool {
+		b.want(204, "DELETE", "large", "") // A new quota takes a moment to apply.
+		return putLarge() == "InsufficientStorage"
+	})
+	b.wantList("", "kept")
+	b.wantContent("kept", "old")
+	clienttest.Eventually(t, "the refused upload's space is free", func() bool {
+		got, err := b.do("PUT", "fits", content[:1<<20])
+		return err == nil && got.status == 200
+	})
+}
 
 // A forwarded upload that loses its key is refused for that reason. After a 503 the client would try again.
 func TestRevocationEndsForwardedUpload(t *testing.T) {
