@@ -20,7 +20,7 @@ import (
 // volumes with what was written after it, one that was made after it and one that grew,
 // versions, users; and nothing that was written since is lost when writing goes on.
 func TestRestoreStaleBackup(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
 	cfg := testConfig(t, testDir(t), "--roles", "controller,gateway")
 	first := start(t, cfg, Options{})

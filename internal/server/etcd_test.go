@@ -105,7 +105,7 @@ func TestNoSpaceAlarmIsCleared(t *testing.T) {
 // A user who fills the catalog is stopped at a share of it. Others go on, and removing
 // media lets the user in again.
 func TestUserCannotFillCatalog(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
 	s := start(t, testConfig(t, testDir(t), "--redis", "none"), Options{etcdQuota: 32 << 20})
 	ctx, b := t.Context(), s.control

@@ -243,7 +243,7 @@ func (m contested) refusesOthers(holder string) {
 
 // Every exclusive operation keeps all others out at each step, and ends whole or not at all.
 func TestExclusivePairs(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	for _, kind := range []catalog.MediumKind{catalog.KindVolume, catalog.KindFS, catalog.KindDB} {

@@ -198,7 +198,7 @@ func TestPublish(t *testing.T) {
 // A server that is killed while it takes in a version has it wholly or not at all, and
 // takes it in when it is asked again.
 func TestCrashWhileImporting(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	here, there := startApart(t), start(t)
 	anna, _ := there.user("anna")
 	here.user("bert")

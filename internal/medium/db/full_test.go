@@ -83,7 +83,7 @@ func randomUnits(rng *rand.Rand) (units []func(*db.DB) error) {
 // that nothing was done; what is shown lasts; without any space the database opens with what a
 // twin in memory has after the acknowledged units; and with space the rest can be done.
 func TestNoSpaceAtEveryWrite(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	const workers = 20 // The volume retries a refused write for two seconds.
 	seed := rand.Uint64()
 	t.Log("seed", seed)

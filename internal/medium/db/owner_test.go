@@ -40,7 +40,7 @@ func own(t *testing.T, c *mediumtest.Cluster, name string, id atoll.MediumID) (*
 // sync and by the death of the owner's process under load. Its clients see one
 // order of things.
 func TestOwnersComeAndGo(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	seed := rand.Uint64()
 	t.Log("seed", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
