@@ -1,0 +1,111 @@
+package s3
+
+import (
+	"context"
+	"crypto/md5"
+	"encoding/xml"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/atollstore/atoll/internal/tiertest"
+)
+
+// pausingWriter waits after each flush, until resume is closed.
+type pausingWriter struct {
+	http.ResponseWriter
+	resume <-chan struct{}
+}
+
+func (w pausingWriter) FlushError() error {
+	err := http.NewResponseController(w.ResponseWriter).Flush()
+	<-w.resume
+	return err
+}
+
+// elsewhere is the backend of a gateway whose buckets have another primary.
+type elsewhere struct {
+	Backend
+	primary *httptest.Server
+}
+
+func (e elsewhere) Open(context.Context, *Key, Bucket, bool) (Visit, error) {
+	return Visit{Primary: e, Leave: func(bool) {}}, nil
+}
+
+func (e elsewhere) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.URL.Scheme, r.URL.Host = "http", e.primary.Listener.Addr().String()
+	return e.primary.Client().Transport.RoundTrip(r)
+}
+
+// stall sends a request through another gateway to a primary that has been silent for too long. It calls meanwhile when
+// the client has white space and the primary is paused, and returns the rest of the answer.
+func (g *guarded) stall(r *http.Request, meanwhile func()) string {
+	t := g.t
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	paused, resume := context.WithCancel(ctx)
+	primary := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		q := g.gateway.newRequest(pausingWriter{w, paused.Done()}, r, true)
+		q.spoke = q.spoke.Add(-stallAfter)
+		q.serve()
+	}))
+	defer primary.Close()
+	options := g.gateway.Options
+	options.Backend = elsewhere{g, primary}
+	entry := httptest.NewServer(New(options))
+	defer entry.Close()
+	defer resume()
+
+	r = r.WithContext(ctx)
+	r.URL.Host, r.RequestURI = entry.Listener.Addr().String(), ""
+	resp, err := entry.Client().Do(r)
+	no(t, err)
+	defer resp.Body.Close()
+	const want = xml.Header + " "
+	head := make([]byte, len(want))
+	if _, err := io.ReadFull(resp.Body, head); err != nil || resp.StatusCode != http.StatusOK || string(head) != want {
+		t.Fatalf("the answer begins with status %d and %q: %v", resp.StatusCode, head, err)
+	}
+	meanwhile()
+	resume()
+	rest, err := io.ReadAll(resp.Body)
+	no(t, err)
+	return string(rest)
+}
+
+func TestStalledCompletionKeepsItsClient(t *testing.T) {
+	tiertest.Extended(t)
+	for name, c := range map[string]struct{ rival, root, code, content string }{
+		"success":      {root: "CompleteMultipartUploadResult", content: "part"},
+		"late failure": {rival: "rival", root: "Error", code: "PreconditionFailed", content: "rival"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g := newGuarded(t)
+			_, id, _ := strings.Cut(g.want(200, "", requestOf("alice", "POST", "/alice/k?uploads", "")).Body.String(), "<UploadId>")
+			upload := "/alice/k?uploadId=" + id[:uploadIDLength]
+			g.want(200, "", requestOf("alice", "PUT", upload+"&partNumber=1", "part"))
+			parts := "<Complete><Part><PartNumber>1</PartNumber><ETag>" + fmt.Sprintf("%x", md5.Sum([]byte("part"))) + "</ETag></Part></Complete>"
+			rest := g.stall(requestOf("alice", "POST", upload, parts, "If-None-Match", "*"), func() {
+				g.want(404, "NoSuchKey", requestOf("alice", "GET", "/alice/k", ""))
+				if c.rival != "" {
+					g.want(200, "", requestOf("alice", "PUT", "/alice/k", c.rival))
+				}
+			})
+			var answer struct {
+				XMLName xml.Name
+				Code    string
+			}
+			err := xml.Unmarshal([]byte(rest), &answer)
+			if err != nil || answer.XMLName.Local != c.root || answer.Code != c.code || strings.Contains(rest, xml.Header) {
+				t.Errorf("the answer goes on with %q: %v", rest, err)
+			}
+			g.want(200, c.content, requestOf("alice", "GET", "/alice/k", ""))
+		})
+	}
+}
