@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 var wellFormedToken = "A1" + strings.Repeat("0", 64) + "::" + strings.Repeat("0", 16) + "." + strings.Repeat("a", 32)
@@ -57,6 +58,23 @@ func TestSetupFile(t *testing.T) {
 	want := []string{"[fd00::2]:7400", "[fd00::2]:10809", "none", "one:7400", wellFormedToken, dir + "/data", rack, dir + "/a", "/mnt/b", "node", "gateway"}
 	if !slices.Equal(got, want) || c.Memory != 1500e6 || !c.PrivateMetrics {
 		t.Errorf("%q, want %q, from:\n%s", got, want, text)
+	}
+}
+
+// S3 is off unless it is asked for, and then gets its default port.
+func TestSetupS3(t *testing.T) {
+	tiertest.Extended(t)
+	for args, want := range map[string]string{
+		"":                    "none",
+		"--s3 127.0.0.1":      "127.0.0.1:9000",
+		"--s3 127.0.0.2:9100": "127.0.0.2:9100",
+		"--s3 127.0.0.1 --s3-domain a.test --s3-domain b.test": "127.0.0.1:9000 a.test b.test",
+	} {
+		text := printed(t, append([]string{"setup", "--dry-run", "--listen", "127.0.0.1", "--data", t.TempDir()}, strings.Fields(args)...)...)
+		c := loadText(t, text)
+		if got := strings.Join(append([]string{c.S3}, c.S3Domains...), " "); got != want {
+			t.Errorf("%q gives %q, want %q, from:\n%s", args, got, want, text)
+		}
 	}
 }
 
