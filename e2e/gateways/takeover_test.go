@@ -57,7 +57,11 @@ func TestHTTPWaitsThroughTakeover(t *testing.T) {
 	c.a.signal(syscall.SIGCONT)
 
 	c.move(t, name, c.b)
+	uploads := c.s3Uploads(t, c.b)
 	c.b.kill()
+	for _, upload := range uploads {
+		wg.Go(upload)
+	}
 	read()
 	defer wg.Wait()
 	for try := range 4 {
@@ -67,4 +71,34 @@ func TestHTTPWaitsThroughTakeover(t *testing.T) {
 		}
 	}
 	t.Error("no PUT has waited for the successor")
+}
+
+// s3Uploads opens a bucket at a server, and returns PUTs at the entry that must succeed: one whose body the
+// entry keeps, and one that it streams. The entry has no S3 connection to that server yet, so it knows that
+// none of them has arrived there.
+func (c *cluster) s3Uploads(t *testing.T, primary *server) (uploads []func()) {
+	if c.entry.s3 == "" {
+		return nil
+	}
+	const bucket = "takeover"
+	c.create(t, c.owner, "fs", bucket)
+	c.enableS3(t, bucket)
+	c.move(t, bucket, primary)
+	for key, content := range map[string]string{"small": "new", "large": strings.Repeat("0123456789", 20_000)} {
+		eventually(t, "put the old "+key, func(ctx context.Context) error {
+			_, err := target{server: primary, user: c.owner}.s3Call(ctx, http.MethodPut, bucket+"/"+key, "old")
+			return err
+		})
+		uploads = append(uploads, func() {
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			at := target{server: c.entry, user: c.owner}
+			if _, err := at.s3Call(ctx, http.MethodPut, bucket+"/"+key, content); err != nil {
+				t.Errorf("S3 PUT %s: %v", key, err)
+			} else if got, err := at.s3Call(ctx, http.MethodGet, bucket+"/"+key, ""); err != nil || got != content {
+				t.Errorf("S3 GET %s: %d bytes, want %d: %v", key, len(got), len(content), err)
+			}
+		})
+	}
+	return uploads
 }
