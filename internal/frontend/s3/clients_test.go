@@ -67,17 +67,7 @@ func (c *cluster) asRemote(t *testing.T) {
 	ok(root.Remotes.AddRemote(t.Context(), &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{
 		Name: "atoll", Address: "http://" + b.addr + "/store/copies", CredentialsFile: credentials, Unencrypted: true,
 	}}))
-	await := func(tasks *atollv1.RemoteTasks, err error) {
-		t.Helper()
-		noError(t, err)
-		clienttest.Eventually(t, "the task ends", func() bool {
-			task, err := root.Tasks.GetTask(t.Context(), &atollv1.GetTaskRequest{Id: tasks.Tasks[0].Id})
-			if noError(t, err); task.State == "failed" {
-				t.Fatal(task.Error)
-			}
-			return task.State == "done"
-		})
-	}
+	await := awaitTask(t, root)
 	clienttest.CreateVolume(t, other, "disk", "writethrough")
 	disk := clienttest.OpenVolume(t, other, "disk")
 	clienttest.Put(t, disk, 0, 1<<20, 7)

@@ -31,16 +31,22 @@ const region = "us-east-1"
 
 var noError = clienttest.NoError
 
-// cluster has a server with the only disk, and a gateway. Alice's client uses the gateway.
+// cluster has a server with all disks, and a gateway. Alice's client uses the gateway.
 type cluster struct {
 	primary, gateway *server.Server
 	root             *api.Client
 	alice            client
 }
 
-func startCluster(t *testing.T, flags ...string) *cluster {
+func startCluster(t *testing.T, flags ...string) *cluster { return startWithDisks(t, 1, flags...) }
+
+func startWithDisks(t *testing.T, n int, flags ...string) *cluster {
+	var disks []string
+	for range n {
+		disks = append(disks, "--disk", clienttest.Dir(t))
+	}
 	flags = append(flags, "--s3", "127.0.0.1:0", "--s3-domain", "s3.test", "--redis", "none")
-	c := &cluster{primary: servertest.New(t, append(flags, "--disk", clienttest.Dir(t))...)}
+	c := &cluster{primary: servertest.New(t, append(disks, flags...)...)}
 	c.gateway, c.root = servertest.Join(t, c.primary, flags...), clienttest.API(t, c.primary)
 	for _, user := range []*atollv1.CreateUserRequest{{Name: "alice", Password: "a"}, {Name: "bob"}} {
 		clienttest.Succeeds(t)(c.root.Users.CreateUser(t.Context(), user))
