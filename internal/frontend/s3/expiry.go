@@ -25,7 +25,7 @@ type expiry struct {
 
 	mu sync.Mutex
 	// used has the buckets that were opened here since the last pass, or in which that has left uploads. Others stay
-	// closed, so after a restart their abandoned uploads wait for their next use.
+	// closed, so after a restart or a move their abandoned uploads wait for their next use.
 	used      map[string]bool
 	requested map[string]bool // These buckets have new rules.
 }
@@ -92,8 +92,8 @@ func (f *Frontend) expire(ctx context.Context, names map[string]bool) {
 	f.expiry.clock.Read(time.Now())
 	for name := range names {
 		unfinished, err := f.gateway.Expire(context.WithValue(ctx, upkeepKey{}, true), name, f.expiry.clock)
-		failed := err != nil && !errors.Is(err, atoll.ErrNotExist) && ctx.Err() == nil
-		if unfinished || failed && !errors.Is(err, atoll.ErrReadOnly) {
+		failed := err != nil && !errors.Is(err, atoll.ErrNotExist) && !errors.Is(err, atoll.ErrReadOnly) && ctx.Err() == nil
+		if failed || unfinished && err == nil {
 			f.expiry.note(name)
 		}
 		if failed {

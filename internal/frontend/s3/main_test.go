@@ -51,7 +51,6 @@ func startWithDisks(t *testing.T, n int, flags ...string) *cluster {
 	for _, user := range []*atollv1.CreateUserRequest{{Name: "alice", Password: "a"}, {Name: "bob"}} {
 		clienttest.Succeeds(t)(c.root.Users.CreateUser(t.Context(), user))
 	}
-	t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	c.alice = c.newKey(t, &atollv1.CreateAccessKeyRequest{User: "alice"})
 	return c
 }

@@ -93,9 +93,6 @@ func (b *body) passedOn() bool {
 	return b.tail.ended
 }
 
-// cutShort ends a try, and reports whether that has read only a part of the body.
-func (b *body) cutShort() bool { return !b.rewind() && !b.passedOn() }
-
 // tail reads from the client. An HTTP transport may still call it after its try has ended.
 type tail struct {
 	body                   *body

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"net/http"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
@@ -69,9 +70,10 @@ func (q *request) deleteObjects() error {
 		}
 		if failures[i] = err; transient(err) {
 			return err
-		} else if err != nil && describe(err).status == http.StatusInternalServerError {
-			q.Log.WarnContext(q.ctx, "S3 object not deleted", "id", q.id, "err", err)
 		}
+	}
+	if i := slices.IndexFunc(failures, func(err error) bool { return err != nil && describe(err).status == http.StatusInternalServerError }); i >= 0 {
+		q.Log.WarnContext(q.ctx, "S3 request failed", "op", q.op.name, "id", q.id, "err", failures[i])
 	}
 	if err := q.store.SyncObjects(); err != nil {
 		return err

@@ -60,7 +60,7 @@ func (q *request) forward() error {
 	}
 	resp, err := q.visit.Primary.RoundTrip(out)
 	if err != nil {
-		q.committed = q.op.writes && conn.Load() != nil && (q.body.passedOn() || q.form != nil && q.body.cutShort())
+		q.committed = q.op.writes && conn.Load() != nil && (q.body.passedOn() || q.form != nil && !q.body.rewind())
 		return fmt.Errorf("forward to the bucket's primary: %v: %w", err, atoll.ErrUnreachable)
 	}
 	defer resp.Body.Close()

@@ -129,7 +129,8 @@ func (q *request) serve() {
 	}
 	// Closing with unread data resets the connection, and the sender may see that before the refusal. Package http
 	// pauses for this reason, but not after "100 Continue".
-	if q.status >= 400 && q.r.Header.Get("Expect") != "" && q.body.cutShort() && http.NewResponseController(q.w).Flush() == nil {
+	sending := q.r.Header.Get("Expect") != "" && q.body.received.Load() > 0 && !q.body.passedOn()
+	if sending && q.status >= 400 && http.NewResponseController(q.w).Flush() == nil {
 		_ = retry.Sleep(q.ctx, refusalPause) // The server may stop sooner.
 	}
 }
