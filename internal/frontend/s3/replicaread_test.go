@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/medium/fs"
@@ -81,6 +82,9 @@ func TestLargeReadsAtAnotherServer(t *testing.T) {
 		resp, err := fresh.RoundTrip(b.sign(b.request("GET", "k", "")))
 		noError(t, err)
 		defer resp.Body.Close()
+		clienttest.Eventually(t, "the gateway waits for its client", func() bool { // So the next piece is located after the whole change.
+			return c.fromReplicas(t, func() { time.Sleep(100 * time.Millisecond) }) == 0
+		})
 		change()
 		got, err := io.ReadAll(resp.Body)
 		return string(got), err
