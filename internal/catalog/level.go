@@ -22,7 +22,8 @@ import (
 //	5  encrypted media; mirrors; users that are limited to a directory
 //	6  rules for copies to remotes; disk classes; e-mail addresses as user names;
 //	   buckets, which are file systems of format 3, and access keys
-const Level = 6
+//	7  split copysets; a minimum of replicas; access keys that are bound to their buckets
+const Level = 7
 
 // LevelFieldExpiry is the level from which hash fields can expire.
 const LevelFieldExpiry = 3
@@ -51,6 +52,16 @@ const LevelClasses = 6
 
 // LevelS3 is the level from which a cluster can have buckets and access keys.
 const LevelS3 = 6
+
+// LevelSplitCopysets is the level from which a copyset can be split.
+const LevelSplitCopysets = 7
+
+// LevelMinReplicas is the level from which writes can require a minimum of replicas, which older
+// servers would ignore.
+const LevelMinReplicas = 7
+
+// LevelBoundKeys is the level from which an access key is bound to its buckets, and not only to their names.
+const LevelBoundKeys = 7
 
 // LevelPages is the newest level that has changed what the pages of a medium other than a bucket can hold. Copies and
 // mirrors ask no more of the cluster that receives them.
