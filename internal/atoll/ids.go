@@ -89,7 +89,7 @@ func (b BlockNo) Bytes() int64 { return int64(b) * BlockSize }
 type Ordinal uint32
 
 // SegmentID names a segment in the cluster. The copyset is part of the name, so
-// that whoever knows a segment's id knows which nodes hold it.
+// that whoever knows a segment's id finds the nodes that hold it (catalog.State.CopysetOf).
 type SegmentID struct {
 	Medium  MediumID
 	Ordinal Ordinal

@@ -118,6 +118,9 @@ func (c *Catalog) retire(ctx context.Context, id atoll.CopysetID, retired bool) 
 	if len(set.Moves) > 0 && !retired {
 		return Copyset{}, false, fmt.Errorf("a member is being replaced: %w", atoll.ErrBusy)
 	}
+	if !retired && !set.takesReplicas() { // It was split after the caller had read the index.
+		return Copyset{}, false, nil
+	}
 	if set.Retired == retired {
 		c.await(ctx, set.Rev)
 		return set, true, nil

@@ -37,6 +37,8 @@
 //     are never refused for that.
 //   - K8: A medium is taken from a primary only when that primary's session can no longer
 //     be valid, even if the store ended the lease early (takeover.go).
+//   - K9: Every segment belongs to exactly one copyset, which State.CopysetOf finds. A split changes
+//     no segment's nodes, and no segment is registered on either half afterwards (splits.go).
 //
 // Session.mu is held for memory work only.
 package catalog

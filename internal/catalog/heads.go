@@ -211,6 +211,9 @@ func (c *Catalog) unmoved(t *Txn, into []atoll.CopysetID) error {
 		if !is || len(set.Moves) > 0 {
 			return fmt.Errorf("a member of copyset %v is being replaced: %w", id, atoll.ErrBusy)
 		}
+		if set.Depth() > 0 {
+			return fmt.Errorf("copyset %v was split: %w", id, atoll.ErrBusy)
+		}
 		t.If = append(t.If, Cmp{Key: copysetKey(id), Rev: set.Rev})
 		t.Read = append(t.Read, copysetKey(id))
 	}

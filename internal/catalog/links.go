@@ -103,16 +103,16 @@ func (st *State) reachesFewNodes(p *Process) bool {
 type ReadQuorums map[atoll.CopysetID]int
 
 // ReadQuorums returns the quorums for the segments that are read first when the medium opens.
-func (h *Head) ReadQuorums() ReadQuorums {
+func (h *Head) ReadQuorums(st *State) ReadQuorums {
 	need := ReadQuorums{}
 	if h.Manifest != nil {
-		need[h.Manifest.Seg.Copyset] = 1
+		need[st.CopysetOf(h.Manifest.Seg).ID] = 1
 	}
 	for _, u := range h.Unsealed {
-		need[u.Seg.Copyset] = 1
+		need[st.CopysetOf(u.Seg).ID] = 1
 	}
 	for _, s := range h.Sealed {
-		need[s.Seg.Copyset] = 1
+		need[st.CopysetOf(s.Seg).ID] = 1
 	}
 	return need
 }
@@ -166,7 +166,7 @@ func (l Links) mayRecover(server atoll.UUID, h *Head) bool {
 	if len(h.Unsealed) == 0 || !l.ReachesFewNodes(server) {
 		return true
 	}
-	return l.Better(server, h.Medium, h.ReadQuorums()) == nil
+	return l.Better(server, h.Medium, h.ReadQuorums(l.st)) == nil
 }
 
 // readsAsMuch reports whether p can read each of the copysets that q can.

@@ -73,7 +73,7 @@ func TestSuccessorMustBeAliveAndReachReplicas(t *testing.T) {
 	st.Copysets = map[atoll.CopysetID]Copyset{1: {Nodes: []atoll.NodeID{'a'}}, 2: {Nodes: []atoll.NodeID{'a', 'b', 'c'}}}
 	for set, moves := range map[atoll.CopysetID]bool{1: false, 2: true} {
 		h := &Head{Unsealed: []Unsealed{{Seg: atoll.SegmentID{Copyset: set}}}}
-		if to := st.Links().Better(a, 0, h.ReadQuorums()); (to != nil) != moves {
+		if to := st.Links().Better(a, 0, h.ReadQuorums(st)); (to != nil) != moves {
 			t.Errorf("a medium on copyset %d moves to %v", set, to)
 		}
 		if st.Links().mayRecover(a, h) == moves {

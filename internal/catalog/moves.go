@@ -163,7 +163,7 @@ func (c *Catalog) swapCopyset(ctx context.Context, set, next Copyset, conds ...C
 		next.Retired = true
 		t.If = append(t.If, Cmp{Key: kv.Key, Rev: kv.Mod})
 		t.Then = append(t.Then, Op{Key: kv.Key, Delete: true})
-	case moving:
+	case moving || !next.takesReplicas():
 		next.Retired = true
 	default:
 		next.Retired = kv.Mod != 0

@@ -242,7 +242,19 @@ func worthTelling(last, r NodeReport, every time.Duration) bool {
 	return r.At.Sub(last.At) >= every || r.At.Before(last.At) ||
 		r.ReadOnly != last.ReadOnly || r.Full != last.Full || r.Silent != last.Silent || r.Errors != last.Errors ||
 		r.Total != last.Total || (r.Healing == nil) != (last.Healing == nil) || (r.Stray == 0) != (last.Stray == 0) || max(moved, -moved) > r.Total/100 ||
-		r.P99 > 2*last.P99 || 2*r.P99 < last.P99
+		r.P99 > 2*last.P99 || 2*r.P99 < last.P99 || layoutOf(r) != layoutOf(last)
+}
+
+// layoutOf returns a number that changes when a node has counted the parts of a split, or begins or ends to join a
+// copyset. The leader's next plan depends on that.
+func layoutOf(r NodeReport) (sum uint64) {
+	for _, s := range r.Sets {
+		sum += uint64(s.ID) * uint64(s.Splits)
+		if s.Joining {
+			sum += uint64(s.ID) << 32
+		}
+	}
+	return sum
 }
 
 // SetNodeState says what is wanted of a node. ErrNotExist; ErrInvalid for an

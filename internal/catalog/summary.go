@@ -26,6 +26,9 @@ const MaxSummaryCopysets = 32
 type CopysetUse struct {
 	ID   atoll.CopysetID `json:"id"`
 	Data int             `json:"data,omitempty"` // Data is the number of data shards, or 0 for replicas.
+
+	// Splits is how often the copyset had been split. After further splits, the data is on some of State.PartsOf.
+	Splits int `json:"splits,omitempty"`
 }
 
 // ClassSummary says how far a medium's segments are on their disk classes.

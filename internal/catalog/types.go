@@ -99,7 +99,14 @@ type Scrub struct {
 type SetBytes struct {
 	ID    atoll.CopysetID `json:"id"`
 	Bytes int64           `json:"bytes"`
+
+	Splits  int  `json:"splits,omitempty"`  // The set had been split so many times when the node counted.
+	Single  bool `json:"single,omitempty"`  // The bytes are those of one segment, which no split divides.
+	Joining bool `json:"joining,omitempty"` // The node was not a member yet, and may have copied more since.
 }
+
+// MaxReportedSets bounds NodeReport.Sets.
+const MaxReportedSets = 256
 
 // Healing is how far a node is with the copies it makes as the new member of
 // copysets.
@@ -138,6 +145,13 @@ type Copyset struct {
 	Moves   []Move          `json:"moves,omitempty"`   // members on their way in
 	Class   string          `json:"class,omitempty"`   // the disk class to which members of other classes return
 	Rev     int64           `json:"-"`
+
+	// Data is the number of data shards of a set that holds only coded segments, and else 0.
+	Data int `json:"data,omitempty"`
+	// Part is zero unless the set was split off another.
+	Part Part `json:"part,omitzero"`
+	// Splits lists the sets that were split off this one, in order. Each took half of what was left.
+	Splits []atoll.CopysetID `json:"splits,omitempty"`
 }
 
 // Move puts a new member in the place of an old one, or adds it to a set that

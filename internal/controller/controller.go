@@ -284,7 +284,7 @@ func (c *Controller) deleteMedium(ctx context.Context, m catalog.Medium) error {
 			return fmt.Errorf("delete segment %v: %w", seg, err)
 		}
 		for _, cp := range copies { // also those of former members
-			if cp.Seg == seg && !slices.Contains(c.cat.State().Copysets[seg.Copyset].Nodes, cp.Node) {
+			if cp.Seg == seg && !slices.Contains(c.cat.State().CopysetOf(seg).Nodes, cp.Node) {
 				if err := c.nodes.DeleteCopy(ctx, cp.Node, seg, head.Epoch); err != nil {
 					c.freeReplicas(ctx, copies, head.Epoch)
 					return fmt.Errorf("delete segment %v on node %v: %w", seg, cp.Node, err)

@@ -81,6 +81,23 @@ func isMediumDown(p catalog.Problem) bool {
 // countsMediaDown reports whether a problem counts failed media instead of naming one.
 func countsMediaDown(p catalog.Problem) bool { return isMediumDown(p) && !p.Private }
 
+// countParts counts the copysets that may hold the data of a use. They are several if the set was split since.
+func (j *MediaJudge) countParts(use catalog.CopysetUse, wanted int) (count setCount) {
+	for _, set := range j.State.PartsOf(use.ID, use.Splits) {
+		count.all++
+		if use.Data > 0 {
+			wanted = len(set.Nodes)
+		}
+		if soundMembers(j.State, set) < wanted {
+			count.short++
+		}
+		if readableMembers(j.State, set) < max(1, use.Data) {
+			count.unreadable++
+		}
+	}
+	return count
+}
+
 // Judge grades a medium.
 func (j *MediaJudge) Judge(m MediumFacts) Verdict {
 	has := func(code catalog.DefectCode) bool {
@@ -89,24 +106,23 @@ func (j *MediaJudge) Judge(m MediumFacts) Verdict {
 	}
 	v := Verdict{Grade: Healthy, Short: has(catalog.DefectIncomplete)}
 	unusable := j.failed[m.Name] || has(catalog.DefectDamaged) || has(catalog.DefectInDoubt)
+	maybeShort := false
 	for _, use := range m.Copysets {
-		set, known := j.State.Copysets[use.ID]
-		good, wanted := readableMembers(j.State, set), m.Replicas
-		if use.Data > 0 {
-			wanted = len(set.Nodes)
-		}
-		v.Short = v.Short || known && soundMembers(j.State, set) < wanted
-		unusable = unusable || known && good < max(1, use.Data)
+		parts := j.countParts(use, m.Replicas)
+		v.Short = v.Short || parts.all > 0 && parts.short == parts.all
+		unusable = unusable || parts.all > 0 && parts.unreadable == parts.all
+		maybeShort = maybeShort || parts.short > 0
 	}
 	if m.Partial {
 		own := j.sizes[m.Replicas]
 		v.Short = v.Short || own.all > 0 && own.short == own.all
 		unusable = unusable || own.all > 0 && own.unreadable == own.all
 		for size, count := range j.sizes {
-			if !v.Short && count.short > 0 && (size == m.Replicas || m.Coded || m.Clone) {
-				v.Short, v.Guessed = true, true
-			}
+			maybeShort = maybeShort || count.short > 0 && (size == m.Replicas || m.Coded || m.Clone)
 		}
+	}
+	if maybeShort && !v.Short {
+		v.Short, v.Guessed = true, true
 	}
 	if unusable {
 		v.Grade = Critical

@@ -160,8 +160,9 @@ func (s *settler) look(ctx context.Context, st *catalog.State, waiting map[atoll
 			after = h.Medium
 			var on []atoll.CopysetID
 			for _, u := range h.Unsealed {
-				if _, is := waiting[u.Seg.Copyset]; is {
-					on = append(on, u.Seg.Copyset)
+				id := st.CopysetOf(u.Seg).ID
+				if waiting[id].ID != 0 {
+					on = append(on, id)
 				}
 			}
 			if len(on) == 0 || s.deleted(ctx, h.Medium) {

@@ -67,15 +67,9 @@ type Healer struct {
 	mu struct {
 		sync.Mutex // memory work only
 		workers    map[atoll.NodeID]*worker
-		stock      map[atoll.NodeID]stock
+		usage      map[atoll.NodeID]usage
 		scrubs     map[atoll.NodeID]*catalog.Scrub
 	}
-}
-
-// stock is what the last look at a node's copies found.
-type stock struct {
-	sets  []catalog.SetBytes
-	stray int64
 }
 
 // Open starts a healer. Close ends it.
@@ -94,7 +88,7 @@ func Open(o Options) *Healer {
 	}
 	h := &Healer{opts: o, log: o.Log}
 	h.mu.workers = map[atoll.NodeID]*worker{}
-	h.mu.stock = map[atoll.NodeID]stock{}
+	h.mu.usage = map[atoll.NodeID]usage{}
 	h.mu.scrubs = map[atoll.NodeID]*catalog.Scrub{}
 	ctx, cancel := context.WithCancel(context.Background())
 	h.cancel = cancel
@@ -113,9 +107,9 @@ func (h *Healer) Close() error {
 
 // Report adds to a node's report what the healer knows of it.
 func (h *Healer) Report(id atoll.NodeID, r *catalog.NodeReport) {
+	s := h.usageOf(id, r)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	s := h.mu.stock[id]
 	r.Sets, r.Stray, r.Scrub = s.sets, s.stray, h.mu.scrubs[id]
 	if w := h.mu.workers[id]; w != nil {
 		r.Healing = w.progress()

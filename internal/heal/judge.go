@@ -49,7 +49,7 @@ func judge(set catalog.Copyset, id atoll.NodeID, held map[atoll.NodeID]held, ver
 			v.silent = append(v.silent, n)
 		}
 		for seg := range list {
-			if seg.Copyset == set.ID { // the nodes were asked for several sets
+			if set.Contains(seg) { // the nodes were asked for several sets
 				all[seg] = true
 			}
 		}

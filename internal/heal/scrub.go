@@ -125,7 +125,7 @@ func (s *scrubber) page(ctx context.Context) bool {
 		if ctx.Err() != nil || !s.ready() {
 			break
 		}
-		if !isStray(s.h.opts.Catalog.State(), s.id, c.Seg.Copyset) {
+		if !isStray(s.h.opts.Catalog.State(), s.id, c.Seg) {
 			s.segment(ctx, c.Seg)
 		}
 		if ctx.Err() == nil {

@@ -1,7 +1,6 @@
 package heal
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -11,9 +10,6 @@ import (
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/wire"
 )
-
-// maxSets is how many copysets a node's report lists.
-const maxSets = 16
 
 // sweep looks now and then what the nodes of this process hold, and evicts what
 // they need not hold any more.
@@ -32,7 +28,7 @@ func (h *Healer) sweep(ctx context.Context) {
 	}
 }
 
-// sweepNode takes stock of one node and evicts strays whose grace has passed. It
+// sweepNode evicts the strays of one node whose grace has passed. It
 // returns since when the others are known.
 func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, since map[atoll.SegmentID]time.Time) map[atoll.SegmentID]time.Time {
 	listing, cancel := context.WithTimeout(ctx, listTime)
@@ -42,50 +38,33 @@ func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, sinc
 		return since
 	}
 	st := h.opts.Catalog.State()
-	var s stock
 	next := map[atoll.SegmentID]time.Time{}
-	sums := map[atoll.CopysetID]int64{}
 	ripe := map[atoll.CopysetID][]wire.SegmentInfo{}
 	for _, c := range list {
-		if !isStray(st, id, c.Seg.Copyset) {
-			sums[c.Seg.Copyset] += c.Size.Bytes()
+		if !isStray(st, id, c.Seg) {
 			continue
 		}
-		s.stray += c.Size.Bytes()
+		set := st.CopysetOf(c.Seg)
 		next[c.Seg] = since[c.Seg]
 		if next[c.Seg].IsZero() {
 			next[c.Seg] = time.Now()
 		}
-		if time.Since(next[c.Seg]) >= h.opts.Grace && len(st.Copysets[c.Seg.Copyset].Moves) == 0 {
-			ripe[c.Seg.Copyset] = append(ripe[c.Seg.Copyset], c)
+		if time.Since(next[c.Seg]) >= h.opts.Grace && len(set.Moves) == 0 {
+			ripe[set.ID] = append(ripe[set.ID], c)
 		}
 	}
-	s.sets = largest(sums)
-	h.mu.Lock()
-	h.mu.stock[id] = s
-	h.mu.Unlock()
 	if len(ripe) > 0 && st.Restored == nil {
 		h.evict(ctx, id, node, st, ripe)
 	}
 	return next
 }
 
-// isStray reports whether the catalog knows a copyset, and a node neither as a
+// isStray reports whether the catalog knows a segment's copyset, and a node neither as a
 // member nor as one on its way in.
-func isStray(st *catalog.State, id atoll.NodeID, set atoll.CopysetID) bool {
-	s, known := st.Copysets[set]
+func isStray(st *catalog.State, id atoll.NodeID, seg atoll.SegmentID) bool {
+	s := st.CopysetOf(seg)
 	_, in := s.Incoming(id)
-	return known && !in && !slices.Contains(s.Nodes, id)
-}
-
-func largest(sums map[atoll.CopysetID]int64) (out []catalog.SetBytes) {
-	for id, n := range sums {
-		out = append(out, catalog.SetBytes{ID: id, Bytes: n})
-	}
-	slices.SortFunc(out, func(a, b catalog.SetBytes) int {
-		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.ID, b.ID))
-	})
-	return slices.Clip(out[:min(len(out), maxSets)])
+	return s.ID != 0 && !in && !slices.Contains(s.Nodes, id)
 }
 
 // evict removes copies that every member of their copysets was just seen to hold, or
@@ -93,7 +72,7 @@ func largest(sums map[atoll.CopysetID]int64) (out []catalog.SetBytes) {
 func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *catalog.State, ripe map[atoll.CopysetID][]wire.SegmentInfo) {
 	sets, ask := map[atoll.CopysetID]bool{}, []atoll.NodeID{}
 	for set := range ripe {
-		sets[set] = true
+		sets[st.Copysets[set].Root()] = true
 		for _, n := range st.Copysets[set].Nodes {
 			if !slices.Contains(ask, n) {
 				ask = append(ask, n)
@@ -115,7 +94,7 @@ func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *cata
 			if ctx.Err() != nil {
 				return
 			}
-			if now.Copysets[set].Version != st.Copysets[set].Version || !isStray(now, id, set) || !spare {
+			if now.CopysetOf(c.Seg).Version != st.Copysets[set].Version || !isStray(now, id, c.Seg) || !spare {
 				kept++
 				continue
 			}

@@ -60,7 +60,7 @@ func withDrain(t *testing.T, test func(*drain)) {
 		d.checkpoint()
 		d.must(d.medium.Close(t.Context()))
 		d.open(id)
-		d.set = d.owner.Catalog.State().Copysets[d.seg.Copyset]
+		d.set = d.owner.Catalog.State().CopysetOf(d.seg)
 		d.heir = slices.DeleteFunc(d.IDs(), func(id atoll.NodeID) bool { return slices.Contains(d.set.Nodes, id) })[0]
 		test(d)
 	})

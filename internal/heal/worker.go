@@ -100,7 +100,9 @@ func (w *worker) ripe(sets []catalog.Copyset) []catalog.Copyset {
 			delete(w.seen, id)
 			delete(w.stalled, id)
 			w.forgetWait(id)
-			w.forgetFailures(func(seg atoll.SegmentID) bool { return seg.Copyset == id })
+			w.forgetFailures(func(seg atoll.SegmentID) bool {
+				return !slices.ContainsFunc(sets, func(s catalog.Copyset) bool { return s.Contains(seg) })
+			})
 		}
 	}
 	return out
@@ -114,7 +116,7 @@ func (w *worker) pass(ctx context.Context, st *catalog.State, sets []catalog.Cop
 	of, ask := map[atoll.CopysetID]bool{}, []atoll.NodeID{w.id}
 	for _, set := range sets {
 		w.place(set)
-		of[set.ID] = true
+		of[set.Root()] = true
 		for _, id := range set.Nodes {
 			if lives(st, id) && !slices.Contains(ask, id) {
 				ask = append(ask, id)
@@ -152,7 +154,7 @@ func (w *worker) pass(ctx context.Context, st *catalog.State, sets []catalog.Cop
 		}
 		v.jobs = slices.DeleteFunc(v.jobs, func(j job) bool { return !failed[j.seg] || w.ignore(ctx, known, j.seg) })
 		w.forgetFailures(func(seg atoll.SegmentID) bool {
-			return seg.Copyset == set.ID && !slices.ContainsFunc(v.jobs, func(j job) bool { return j.seg == seg })
+			return set.Contains(seg) && !slices.ContainsFunc(v.jobs, func(j job) bool { return j.seg == seg })
 		})
 		finished := w.finish(ctx, set, v)
 		if progress = progress || finished; finished || copied || len(v.jobs) > 0 {
@@ -173,18 +175,18 @@ func (w *worker) pass(ctx context.Context, st *catalog.State, sets []catalog.Cop
 func (w *worker) place(set catalog.Copyset) {
 	m, _ := set.Incoming(w.id)
 	if old, is := w.places[set.ID]; !is || old != m.Old {
-		w.forget(set.ID)
+		w.forget(set)
 		w.places[set.ID] = m.Old
 	}
 }
 
-func (w *worker) forget(set atoll.CopysetID) {
+func (w *worker) forget(set catalog.Copyset) {
 	for seg := range w.verified {
-		if seg.Copyset == set {
+		if set.Contains(seg) {
 			delete(w.verified, seg)
 		}
 	}
-	delete(w.places, set)
+	delete(w.places, set.ID)
 }
 
 func (w *worker) failed(ctx context.Context, what string, set atoll.CopysetID, err error) {
@@ -229,7 +231,7 @@ func (w *worker) copyAll(ctx context.Context, jobs []job) map[atoll.SegmentID]bo
 	places := make(chan struct{}, copiesAtOnce)
 	for i, j := range jobs {
 		places <- struct{}{}
-		if _, is := w.h.opts.Catalog.State().Copysets[j.seg.Copyset].Incoming(w.id); !is || ctx.Err() != nil || time.Now().Before(w.failure(j.seg).retry) {
+		if _, is := w.h.opts.Catalog.State().CopysetOf(j.seg).Incoming(w.id); !is || ctx.Err() != nil || time.Now().Before(w.failure(j.seg).retry) {
 			mu.Lock()
 			failed[j.seg] = true
 			mu.Unlock()
@@ -297,7 +299,7 @@ func (w *worker) finish(ctx context.Context, set catalog.Copyset, v *verdict) bo
 		w.failed(ctx, "replacement not finished", set.ID, err)
 		return false
 	}
-	w.forget(set.ID)
+	w.forget(set)
 	w.h.log.InfoContext(ctx, "member replaced", "copyset", set.ID, "old", m.Old, "node", w.id, "why", m.Why, "ver", next.Version)
 	return true
 }

@@ -248,6 +248,6 @@ func (c *comparer) recordOne(ctx context.Context, st *catalog.State, inv *invent
 			return err
 		}
 	}
-	f.Doubt(c.w.cat.State().Copysets, inv.media[id])
+	f.Doubt(c.w.cat.State(), inv.media[id])
 	return c.w.cat.PutFoundHead(ctx, f.Head)
 }

@@ -13,7 +13,7 @@ import (
 func (o *Handle) LocatorFor(st *catalog.State, member string) volume.Locator {
 	return func(ordinal atoll.Ordinal, block, n atoll.BlockNo) (medium.Extent, bool) {
 		e, ok := o.Medium().Locate(ordinal, block, n)
-		return e, ok && slices.ContainsFunc(st.Copysets[e.Segment.Copyset].Nodes, func(id atoll.NodeID) bool {
+		return e, ok && slices.ContainsFunc(st.CopysetOf(e.Segment).Nodes, func(id atoll.NodeID) bool {
 			return st.Nodes[id].Up && st.Processes[st.Nodes[id].Process].Member == member
 		})
 	}

@@ -148,7 +148,7 @@ func (m *Medium) checkCopies(known []catalog.Sealed, copies []stream.Copy) (bad 
 	before := map[atoll.Ordinal]catalog.Sealed{}
 	cluster := m.opts.Nodes.State()
 	for _, s := range known {
-		members := cluster.Copysets[s.Seg.Copyset].Nodes
+		members := cluster.CopysetOf(s.Seg).Nodes
 		removed := slices.DeleteFunc(slices.Clone(members), func(id atoll.NodeID) bool { return cluster.Nodes[id].State != catalog.NodeRemoved })
 		if len(removed) > 0 && len(members)-len(removed) >= max(1, m.table.at(s.Seg.Ordinal).code().Data) { // repair replaces them
 			s.Unverified = append(s.Unverified, removed...)

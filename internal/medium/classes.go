@@ -119,9 +119,9 @@ func (r *routing) hasTarget(o atoll.Ordinal, s *slot) bool {
 
 // offClass reports whether a segment has a replica or shard outside its class, and whether the leader
 // replaces that member of the copyset.
-func (r *routing) offClass(s *slot) (off, leaders bool) {
-	_, lane, id := s.get()
-	class, set := r.policy.Class, r.st.Copysets[id]
+func (r *routing) offClass(o atoll.Ordinal, s *slot) (off, leaders bool) {
+	_, lane, _ := s.get()
+	class, set := r.policy.Class, r.m.copysetOf(r.st, o, s)
 	if lane == catalog.Shards {
 		class = r.policy.ShardClass()
 	}
@@ -133,7 +133,7 @@ func (r *routing) mustMove(o atoll.Ordinal, s *slot) bool {
 	if !r.policy.HasClasses() {
 		return false
 	}
-	off, leaders := r.offClass(s)
+	off, leaders := r.offClass(o, s)
 	return off && !leaders || r.policy.ColdClass != "" && s.code().Data != 0 && r.m.table.holds(o, catalog.Bulk)
 }
 
@@ -183,7 +183,7 @@ func (m *Medium) ClassSummary() (out catalog.ClassSummary) {
 		} else if _, movable := m.judge(o, s, usual, total); st != stateLive || !movable && m.before(&m.mu.man.Mark, lane, o) {
 			return
 		}
-		off, _ := r.offClass(s)
+		off, _ := r.offClass(o, s)
 		switch coded := s.code().Data != 0; {
 		case off || r.mustMove(o, s) || coded && s.code() != r.code:
 			out.Misplaced += length.Bytes()

@@ -519,7 +519,7 @@ func (m *Medium) Miscoded(most int) (list []Victim) {
 	total, usual := m.table.spread(), m.usual()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		wrong := s.code().Data != 0 && s.code() != r.code || r.mustMove(o, s)
-		if !(wrong && r.hasTarget(o, s)) && !(whole && (narrow(s) || m.refused(o))) {
+		if !(wrong && r.hasTarget(o, s)) && !(whole && (narrow(o, s) || m.refused(o))) {
 			return
 		}
 		if v, ok := m.judge(o, s, usual, total); ok && len(list) < most {

@@ -386,7 +386,7 @@ func (h *history) find() {
 		if err != nil {
 			h.t.Fatalf("life %d: %v\n%v", h.life, err, h.note)
 		}
-		f.Doubt(h.o.Catalog.State().Copysets, copies)
+		f.Doubt(h.o.Catalog.State(), copies)
 		if f.Record != nil && f.Record.Name != rec.Name {
 			h.t.Errorf("found record of %q in the log of %q", f.Record.Name, rec.Name)
 		}

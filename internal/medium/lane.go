@@ -317,7 +317,7 @@ func (m *Medium) shrunk(s catalog.Sealed) {
 	m.filled.Add(s.Length.Bytes())
 	m.metrics.filled(s.Length.Bytes())
 	if slot.size > s.Length {
-		m.opts.Nodes.Account(s.Seg.Copyset, -(slot.size - room(s.Length, slot.size)).Bytes())
+		m.opts.Nodes.Account(m.opts.Nodes.State().CopysetOf(s.Seg).ID, -(slot.size - room(s.Length, slot.size)).Bytes())
 	}
 }
 

@@ -20,8 +20,15 @@ type Placement struct {
 	NodeBytes  int64 // Each member holds this many bytes of the segments.
 }
 
+// copysetOf returns the copyset that holds one of the medium's own segments.
+func (m *Medium) copysetOf(st *catalog.State, o atoll.Ordinal, s *slot) catalog.Copyset {
+	_, _, named := s.get()
+	return st.CopysetOf(atoll.SegmentID{Medium: m.id, Ordinal: o, Copyset: named})
+}
+
 // placements groups segments.
 type placements struct {
+	st    *catalog.State
 	list  []Placement
 	index map[placementKey]int
 }
@@ -33,7 +40,8 @@ type placementKey struct {
 	inherited  bool
 }
 
-func (p *placements) add(e entry, inherited bool) {
+func (p *placements) add(id atoll.MediumID, o atoll.Ordinal, e entry, inherited bool) {
+	e.Copyset = p.st.CopysetOf(atoll.SegmentID{Medium: id, Ordinal: o, Copyset: e.Copyset}).ID
 	key := placementKey{copyset: e.Copyset, code: e.Code, inherited: inherited}
 	n := copy(key.unverified[:], e.Unverified)
 	i, known := p.index[key]
@@ -52,7 +60,7 @@ func (p *placements) add(e entry, inherited bool) {
 // ancestors' recent manifests, since any of them may hold what it shares. Its cost is proportional to the
 // number of segments.
 func (m *Medium) Placement(ctx context.Context) ([]Placement, error) {
-	p := placements{index: map[placementKey]int{}}
+	p := placements{st: m.opts.Catalog.State(), index: map[placementKey]int{}}
 	m.ownPlacement(&p)
 	l := m.line.Load()
 	if l == nil {
@@ -85,10 +93,11 @@ func (l *line) placement(ctx context.Context) ([]Placement, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, chunk := range k.chunks {
-			for _, e := range chunk {
+		p.st = f.opts.Catalog.State()
+		for i, chunk := range k.chunks {
+			for j, e := range chunk {
 				if e.State == stateLive && e.Length > 0 || e.State == stateOpen && e.Live > 0 {
-					p.add(e, true)
+					p.add(f.id, atoll.Ordinal((k.man.First+i)*chunkEntries+j+1), e, true)
 				}
 			}
 		}
@@ -124,18 +133,18 @@ func (m *Medium) ownPlacement(p *placements) {
 			e.Unverified = r.unverified
 		}
 		if (st == stateLive || st == stateOpen) && e.Length > 0 {
-			p.add(e, false)
+			p.add(m.id, o, e, false)
 		}
 	})
 }
 
 // Copysets returns the copysets that hold the medium's own data, in a list that is not nil. It does not wait.
 func (m *Medium) Copysets() []catalog.CopysetUse {
-	p := placements{index: map[placementKey]int{}}
+	p := placements{st: m.opts.Catalog.State(), index: map[placementKey]int{}}
 	m.ownPlacement(&p)
 	list, seen := []catalog.CopysetUse{}, map[catalog.CopysetUse]bool{}
 	for _, placed := range p.list {
-		if use := (catalog.CopysetUse{ID: placed.Copyset, Data: placed.Code.Data}); !seen[use] {
+		if use := (catalog.CopysetUse{ID: placed.Copyset, Data: placed.Code.Data, Splits: len(p.st.Copysets[placed.Copyset].Splits)}); !seen[use] {
 			list, seen[use] = append(list, use), true
 		}
 	}

@@ -46,7 +46,7 @@ type Found struct {
 
 // Doubt lists the copies of sealed segments as not verified that members of their
 // copysets do not hold, or not whole. copies is what Find was given.
-func (f *Found) Doubt(sets map[atoll.CopysetID]catalog.Copyset, copies []stream.Copy) {
+func (f *Found) Doubt(st *catalog.State, copies []stream.Copy) {
 	whole := map[atoll.SegmentID]map[atoll.NodeID]atoll.BlockNo{}
 	for _, c := range copies {
 		if c.Sealed && !c.Damaged {
@@ -58,7 +58,7 @@ func (f *Found) Doubt(sets map[atoll.CopysetID]catalog.Copyset, copies []stream.
 	}
 	for i := range f.Head.Sealed {
 		s := &f.Head.Sealed[i]
-		for _, n := range sets[s.Seg.Copyset].Nodes {
+		for _, n := range st.CopysetOf(s.Seg).Nodes {
 			if whole[s.Seg][n] != s.Length && len(s.Unverified) < atoll.MaxCopies {
 				s.Unverified = append(s.Unverified, n)
 			}

@@ -245,7 +245,7 @@ func (m *Medium) remove(ctx context.Context, o atoll.Ordinal) bool {
 	defer m.mu.Unlock()
 	m.metrics.removed(s.length.Bytes())
 	if s.length > 0 { // an abandoned one was given back then
-		m.opts.Nodes.Account(copyset, -s.taken(m.usual()).Bytes()/int64(max(s.code().Data, 1)))
+		m.opts.Nodes.Account(m.copysetOf(m.opts.Nodes.State(), o, s).ID, -s.taken(m.usual()).Bytes()/int64(max(s.code().Data, 1)))
 	}
 	m.table.chunkOf(o).dirty = true
 	if st, _, _ := s.get(); st == stateDropped {

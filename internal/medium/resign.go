@@ -23,11 +23,12 @@ func (m *Medium) Stalled() (longest time.Duration) {
 // ReadQuorums returns the nodes that another primary would need for the medium's own segments.
 // Its cost is proportional to their number.
 func (m *Medium) ReadQuorums() catalog.ReadQuorums {
-	need := catalog.ReadQuorums{}
+	need, cluster := catalog.ReadQuorums{}, m.opts.Catalog.State()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.table.each(func(_ atoll.Ordinal, s *slot) {
-		if st, _, set := s.get(); st == stateLive || st == stateOpen {
+	m.table.each(func(o atoll.Ordinal, s *slot) {
+		if st, _, _ := s.get(); st == stateLive || st == stateOpen {
+			set := m.copysetOf(cluster, o, s).ID
 			need[set] = max(need[set], s.code().Data, 1)
 		}
 	})

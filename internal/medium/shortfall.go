@@ -30,7 +30,7 @@ func (m *Medium) Shortfall() (out Shortfall) {
 		if r := m.table.rare[o]; r != nil && len(r.unverified) > 0 {
 			out.Unverified++
 		}
-		if !narrow(s) && !m.refused(o) {
+		if !narrow(o, s) && !m.refused(o) {
 			return
 		}
 		switch {
@@ -76,11 +76,11 @@ func (m *Medium) refused(o atoll.Ordinal) bool {
 
 // narrowTest returns a function that reports whether a segment has fewer replicas than the
 // policy wants, on a copyset that keeps its size for the sake of other media.
-func (m *Medium) narrowTest() func(*slot) bool {
+func (m *Medium) narrowTest() func(atoll.Ordinal, *slot) bool {
 	st, want := m.opts.Catalog.State(), m.Info().Policy.Replicas
-	return func(s *slot) bool {
-		_, lane, id := s.get()
-		n := len(st.Copysets[id].Nodes)
+	return func(o atoll.Ordinal, s *slot) bool {
+		_, lane, _ := s.get()
+		n := len(m.copysetOf(st, o, s).Nodes)
 		return n > 0 && n < want && lane != catalog.Shards && s.code().Data == 0 && st.SizeInUse(n)
 	}
 }

@@ -132,8 +132,7 @@ func (m *Medium) addRaw(s *Stats, o atoll.Ordinal, sl *slot, st state) {
 		}
 		return
 	}
-	_, _, copyset := sl.get()
-	s.Raw += int64(len(m.opts.Catalog.State().Copysets[copyset].Nodes)) * sl.length.Bytes()
+	s.Raw += int64(len(m.copysetOf(m.opts.Catalog.State(), o, sl).Nodes)) * sl.length.Bytes()
 }
 
 // observe brings the shared gauges up to date; whoever writes manifests calls

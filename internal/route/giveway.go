@@ -109,7 +109,7 @@ func (rt *Router) PlaceOf(ctx context.Context, id atoll.MediumID) (*Remote, erro
 	if head.Process == self && (head.Clean || rt.volumes.Has(id)) {
 		return nil, nil // No other server can open the medium before this one has.
 	}
-	better := links.Better(self, id, head.ReadQuorums())
+	better := links.Better(self, id, head.ReadQuorums(rt.cat.State()))
 	if better == nil {
 		return nil, nil
 	}

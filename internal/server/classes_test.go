@@ -129,7 +129,7 @@ func (c *classCluster) stored(name string) (byClass map[string]int64, fewest int
 			return nil, 0
 		}
 		for _, r := range list {
-			if r.Seg.Medium == medium && slices.Contains(st.Copysets[r.Seg.Copyset].Nodes, id) {
+			if r.Seg.Medium == medium && slices.Contains(st.CopysetOf(r.Seg).Nodes, id) {
 				byClass[n.Class()] += r.Length.Bytes()
 				replicas[r.Seg]++
 				used[r.Seg] = used[r.Seg] || r.Length > 0

@@ -58,7 +58,7 @@ func unequal(t *testing.T, s *Server, copies int) (what string) {
 			return err.Error()
 		}
 		for _, c := range list {
-			if slices.Contains(st.Copysets[c.Seg.Copyset].Nodes, id) {
+			if slices.Contains(st.CopysetOf(c.Seg).Nodes, id) {
 				lists[c.Seg] = append(lists[c.Seg], fmt.Sprintf("sealed=%v len=%d damaged=%v", c.Sealed, c.Length, c.Damaged))
 			}
 		}
@@ -172,7 +172,7 @@ func TestLostNodeIsReplaced(t *testing.T) {
 			for _, id := range []atoll.NodeID{1, 2, 4, 5} {
 				list, _ := s.nodes.ListNode(t.Context(), id, nil)
 				for _, c := range list {
-					if len(s.cat.State().Copysets[c.Seg.Copyset].Moves) > 0 {
+					if len(s.cat.State().CopysetOf(c.Seg).Moves) > 0 {
 						t.Logf("node %v: %+v", id, c)
 					}
 				}

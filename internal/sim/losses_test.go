@@ -268,7 +268,7 @@ func (w *world) damaged() string {
 			return m.name
 		}
 		for _, s := range list {
-			if !slices.Contains(st.Copysets[s.Seg.Copyset].Nodes, m.id) {
+			if !slices.Contains(st.CopysetOf(s.Seg).Nodes, m.id) {
 				continue
 			}
 			v, err := n.Verify(w.ctx, s.Seg)

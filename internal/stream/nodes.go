@@ -250,8 +250,8 @@ func (n noNode) Seal(context.Context, atoll.SegmentID, atoll.Epoch, atoll.BlockN
 
 // Members returns the nodes that hold the copies of a segment.
 func (n *Nodes) Members(seg atoll.SegmentID) ([]atoll.NodeID, error) {
-	set, ok := n.catalog.State().Copysets[seg.Copyset]
-	if !ok {
+	set := n.catalog.State().CopysetOf(seg)
+	if set.ID == 0 {
 		return nil, fmt.Errorf("find replicas of segment %v: copyset %v is not known here: %w", seg, seg.Copyset, atoll.ErrUnavailable)
 	}
 	return set.Nodes, nil

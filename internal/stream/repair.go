@@ -198,7 +198,7 @@ func (n *Nodes) Replicate(ctx context.Context, s catalog.Sealed, epoch atoll.Epo
 // replicateShard is Replicate for a coded segment: what a node holds of it depends
 // on its place in the copyset, and a new member takes that of the old one.
 func (n *Nodes) replicateShard(ctx context.Context, seg atoll.SegmentID, shape segment.Shape, epoch atoll.Epoch, to atoll.NodeID) error {
-	set := n.catalog.State().Copysets[seg.Copyset]
+	set := n.catalog.State().CopysetOf(seg)
 	place := to
 	if m, joins := set.Incoming(to); joins {
 		place = m.Old
@@ -388,7 +388,7 @@ func (n *Nodes) Delete(ctx context.Context, seg atoll.SegmentID, epoch atoll.Epo
 	// Nodes that are on their way in may be copying it just now: the fence
 	// keeps them from bringing it back.
 	members = slices.Clone(members)
-	for _, m := range n.catalog.State().Copysets[seg.Copyset].Moves {
+	for _, m := range n.catalog.State().CopysetOf(seg).Moves {
 		members = append(members, m.New)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)

@@ -540,11 +540,11 @@ func (w *Writer) moveOn(ev event) {
 	}
 	w.asked = ev.now
 	w.adjustIdle()
-	sets := w.opts.Nodes.State().Copysets
-	if next := w.core.next; next != nil && next.state != segRegistering && len(sets[next.id.Copyset].Moves) > 0 {
+	st := w.opts.Nodes.State()
+	if next := w.core.next; next != nil && next.state != segRegistering && len(st.CopysetOf(next.id).Moves) > 0 {
 		w.core.apply(event{kind: evDropNext, now: ev.now, valid: ev.valid})
 	}
-	if len(sets[w.core.cur.id.Copyset].Moves) > 0 {
+	if len(st.CopysetOf(w.core.cur.id).Moves) > 0 {
 		w.core.apply(event{kind: evRoll, now: ev.now, valid: ev.valid})
 	}
 }

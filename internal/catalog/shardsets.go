@@ -1,0 +1,56 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// ShardCopyset finds or makes a copyset with the members of like, only for segments of so many data shards.
+// A lost node endangers shards sooner than replicas, and this lets repair tell them apart. Before
+// LevelSplitCopysets it returns like. Concurrent callers may make a set each, which does no harm.
+func (c *Catalog) ShardCopyset(ctx context.Context, like Copyset, data int) (Copyset, error) {
+	if c.State().Cluster.Level < LevelSplitCopysets {
+		return like, nil
+	}
+	ctx, done := bound(ctx)
+	defer done()
+	for range maxRaces {
+		set, ok, err := c.shardCopyset(ctx, like, data)
+		if err != nil {
+			return Copyset{}, fmt.Errorf("make copyset for shards on nodes %v: %w", like.Nodes, err)
+		}
+		if ok {
+			return set, nil
+		}
+	}
+	return Copyset{}, fmt.Errorf("make copyset for shards on nodes %v: %w", like.Nodes, atoll.ErrConflict)
+}
+
+func (c *Catalog) shardCopyset(ctx context.Context, like Copyset, data int) (set Copyset, ok bool, err error) {
+	foreign := func(id atoll.NodeID) bool { return !slices.Contains(like.Nodes, id) }
+	for _, s := range c.State().Copysets {
+		open := s.Data == data && s.Depth() == 0 && len(s.Moves) == 0
+		if open && s.ID > set.ID && len(s.Nodes) == len(like.Nodes) && !slices.ContainsFunc(s.Nodes, foreign) {
+			set = s
+		}
+	}
+	if set.ID != 0 {
+		return set, true, nil
+	}
+	w := c.mark()
+	id, t, err := c.nextCopyset(ctx, w)
+	if err != nil {
+		return set, false, err
+	}
+	set = Copyset{ID: id, Nodes: like.Nodes, Version: 1, Retired: true, Class: like.Class, Data: data}
+	t.Then, t.Read = append(t.Then, Op{Key: copysetKey(id), Value: encode(w, set)}), []string{copysetKey(id)}
+	res, ok, err := c.commit(ctx, w, t)
+	if err == nil {
+		set.Rev = res.Rev
+		c.await(ctx, res.Got[0].Mod)
+	}
+	return set, ok, err
+}
