@@ -22,7 +22,8 @@ import (
 //	5  encrypted media; mirrors; users that are limited to a directory
 //	6  rules for copies to remotes; disk classes; e-mail addresses as user names;
 //	   buckets, which are file systems of format 3, and access keys
-//	7  split copysets; a minimum of replicas; access keys that are bound to their buckets
+//	7  split copysets; a minimum of replicas; access keys that are bound to their buckets;
+//	   ranges of abandoned segments in heads
 const Level = 7
 
 // LevelFieldExpiry is the level from which hash fields can expire.
@@ -62,6 +63,10 @@ const LevelMinReplicas = 7
 
 // LevelBoundKeys is the level from which an access key is bound to its buckets, and not only to their names.
 const LevelBoundKeys = 7
+
+// LevelAbandonedRanges is the level from which a head can have ranges of abandoned segments, which older
+// servers would drop.
+const LevelAbandonedRanges = 7
 
 // LevelPages is the newest level that has changed what the pages of a medium other than a bucket can hold. Copies and
 // mirrors ask no more of the cluster that receives them.

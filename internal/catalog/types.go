@@ -476,5 +476,7 @@ type Head struct {
 	// Dropped lists segments to be removed from nodes: they were taken out of
 	// the manifest, or registered and never used.
 	Dropped []atoll.SegmentID `json:"dropped,omitempty"`
-	Rev     int64             `json:"-"`
+	// Abandoned replaces the entries of Dropped when failed attempts to write have left many. It is in ascending order.
+	Abandoned []OrdinalRange `json:"abandoned,omitempty"`
+	Rev       int64          `json:"-"`
 }

@@ -88,7 +88,7 @@ func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *cata
 			spare := evictable(st.Copysets[set], c.Seg, answers)
 			if !spare { // new members never get a dropped segment (H2), and a closed medium does not remove it
 				head := h.head(ctx, heads, c.Seg.Medium)
-				spare = head != nil && slices.Contains(head.Dropped, c.Seg)
+				spare = head != nil && head.HasDropped(c.Seg)
 			}
 			now := h.opts.Catalog.State()
 			if ctx.Err() != nil {

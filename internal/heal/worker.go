@@ -203,7 +203,7 @@ type lookup map[atoll.MediumID]*catalog.Head // nil: it is being deleted, or gon
 // dropped it.
 func (w *worker) ignore(ctx context.Context, known lookup, seg atoll.SegmentID) bool {
 	h := w.h.head(ctx, known, seg.Medium)
-	return h == nil || slices.Contains(h.Dropped, seg)
+	return h == nil || h.HasDropped(seg)
 }
 
 // head returns a medium's entry of known, and asks the catalog the first time. A head that

@@ -40,7 +40,8 @@
 //	    it. It is compacted only when it was sealed before the mark. Nodes are
 //	    told of either only after that manifest is durable, and a grace time.
 //	M6  Bytes on nodes are deleted only for ordinals that a durable manifest
-//	    says were dropped or compacted. Unknown ordinals are kept and logged.
+//	    says were dropped or compacted, or that the head has in a range of
+//	    abandoned ones. Unknown ordinals are kept and logged.
 //	M7  After the epoch is lost every call ends with ErrFenced. While it is not known
 //	    whether the lease holds, nothing is acknowledged or read. An owner goes on when
 //	    the same lease is renewed, or when it entered its next session in the head

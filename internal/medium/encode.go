@@ -370,7 +370,8 @@ func (m *Medium) abandonShards(ctx context.Context, seg atoll.SegmentID, code ca
 		m.kick(m.keeps)
 		return
 	}
-	if slices.Contains(m.own.head().Dropped, seg) {
+	head := m.own.head()
+	if head.HasDropped(seg) {
 		m.settle(seg, entry{State: stateDropped, Lane: catalog.Shards, Copyset: seg.Copyset})
 	} else {
 		m.settle(seg, entry{State: stateLive, Lane: catalog.Shards, Code: code, Copyset: seg.Copyset, Length: shape.Blocks()})

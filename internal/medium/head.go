@@ -13,8 +13,8 @@ const (
 	// manifestAfter is how many sealed or abandoned segments the head collects
 	// before a manifest takes them over.
 	manifestAfter = 32
-	// maxListed is where a head takes no more segments, so that it stays small
-	// even when no manifest can be written.
+	// maxListed is where a head takes no more coded segments, and others only
+	// slowly (lane.pace), so that it stays small when no manifest can be written.
 	maxListed = 512
 )
 
@@ -27,7 +27,7 @@ func headRegister(h catalog.Head, lane catalog.Lane, copyset atoll.CopysetID, si
 	if full(h, lane) {
 		return h, atoll.SegmentID{}, fmt.Errorf("register segment %d of medium %v: %d are unsealed: %w", h.Next, h.Medium, len(h.Unsealed), atoll.ErrBusy)
 	}
-	if len(h.Sealed)+len(h.Dropped) >= maxListed {
+	if lane == catalog.Shards && len(h.Sealed)+len(h.Dropped) >= maxListed {
 		return h, atoll.SegmentID{}, fmt.Errorf("register segment %d of medium %v: head lists %d and waits for a manifest: %w", h.Next, h.Medium, len(h.Sealed)+len(h.Dropped), atoll.ErrBusy)
 	}
 	if h.Next == 0 || h.Next == ^atoll.Ordinal(0) {
@@ -75,7 +75,7 @@ func headSeal(h catalog.Head, s catalog.Sealed) (catalog.Head, error) {
 	}
 	i := unsealedAt(h, s.Seg)
 	if i < 0 {
-		if s.Length == 0 && slices.Contains(h.Dropped, s.Seg) {
+		if s.Length == 0 && h.HasDropped(s.Seg) {
 			return h, nil
 		}
 		return h, fmt.Errorf("seal segment %v: not among the unsealed of the head: %w", s.Seg, atoll.ErrNotExist)
@@ -94,7 +94,7 @@ func headSeal(h catalog.Head, s catalog.Sealed) (catalog.Head, error) {
 func headAbandon(h catalog.Head, seg atoll.SegmentID) (catalog.Head, error) {
 	i := unsealedAt(h, seg)
 	if i < 0 {
-		if slices.Contains(h.Dropped, seg) {
+		if h.HasDropped(seg) {
 			return h, nil
 		}
 		return h, fmt.Errorf("abandon segment %v: not among the unsealed of the head: %w", seg, atoll.ErrNotExist)
@@ -165,7 +165,7 @@ func sealedAt(h catalog.Head, seg atoll.SegmentID) int {
 func sameHead(a, b catalog.Head) bool {
 	same := a.Medium == b.Medium && a.Epoch == b.Epoch && a.Process == b.Process && a.Clean == b.Clean && a.Since == b.Since && a.Next == b.Next &&
 		a.SoleWriter == b.SoleWriter && slices.Equal(a.Unsealed, b.Unsealed) && slices.Equal(a.Dropped, b.Dropped) &&
-		fromBlockRef(a.Manifest) == fromBlockRef(b.Manifest)
+		slices.Equal(a.Abandoned, b.Abandoned) && fromBlockRef(a.Manifest) == fromBlockRef(b.Manifest)
 	return same && slices.EqualFunc(a.Sealed, b.Sealed, func(x, y catalog.Sealed) bool {
 		return x.Seg == y.Seg && x.Lane == y.Lane && x.Length == y.Length && x.Salt == y.Salt && slices.Equal(x.Unverified, y.Unverified)
 	})

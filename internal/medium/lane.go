@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"sync/atomic"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -26,6 +27,7 @@ type lane struct {
 	rolled  atomic.Int64  // count of blocks when a segment was sealed; -1 when noted
 	noted   atomic.Uint64 // ordinal of the segment with the last note; 0 before the first
 	given   atoll.Ordinal // last segment registered; belongs to the writer
+	givenAt time.Time     // The writer got that segment then.
 	// unanswered is the error of a registration that may be in the head; nil once the next has begun.
 	unanswered atomic.Pointer[error]
 }
@@ -252,10 +254,16 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 	var seg atoll.SegmentID
 	var salt crypt.Salt
 	lane := &r.m.lanes[l]
+	if err := lane.pace(r.m.own.head()); err != nil {
+		return atoll.SegmentID{}, err
+	}
 	err := r.m.own.change(ctx, func(h catalog.Head) (_ catalog.Head, err error) {
 		lane.unanswered.Store(nil)
 		if h, err = lane.withoutUnanswered(h); err != nil {
 			return h, err
+		}
+		if r.m.opts.Catalog.State().Cluster.Level >= catalog.LevelAbandonedRanges {
+			h = headFolded(h)
 		}
 		if h, seg, err = headRegister(h, l, copyset, size); err == nil {
 			salt = r.m.newSalt() // within the change, which StartEncrypting waits for
@@ -269,7 +277,7 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 		r.m.kick(r.m.keeps)
 		return atoll.SegmentID{}, r.m.note(err)
 	}
-	lane.given = seg.Ordinal
+	lane.given, lane.givenAt = seg.Ordinal, time.Now()
 	r.m.opts.Nodes.Account(copyset, size.Bytes())
 	r.m.settle(seg, entry{State: stateOpen, Lane: l, Copyset: copyset, Size: size, Salt: salt})
 	return seg, nil
@@ -338,10 +346,10 @@ func (m *Medium) settled(seg atoll.SegmentID, want state, length atoll.BlockNo) 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := m.table.at(seg.Ordinal)
-	if s == nil {
-		return false
-	}
 	st, _, _ := s.get()
+	if st == stateGone {
+		return want == stateDropped && (s != nil || m.table.gone(seg.Ordinal))
+	}
 	return st == want && s.length == length
 }
 

@@ -145,6 +145,7 @@ func (m *Medium) mergeHead(h catalog.Head) {
 	for _, s := range h.Sealed {
 		m.settleLocked(s.Seg, entry{State: stateLive, Lane: s.Lane, Copyset: s.Seg.Copyset, Length: s.Length, Unverified: s.Unverified, Salt: s.Salt})
 	}
+	m.table.mergeRanges(h.Abandoned)
 	for _, d := range h.Dropped {
 		m.settleLocked(d, entry{State: stateDropped, Copyset: d.Copyset})
 	}

@@ -349,6 +349,7 @@ func (m *Medium) store(ctx context.Context, lane catalog.Lane, d *draft) error {
 				return h, err
 			}
 		}
+		h = headWithoutRanges(h, d.head.Abandoned)
 		return headMoved(h, *ref.blockRef(m.id), d.head.Sealed, d.head.Dropped), nil
 	})
 	if err != nil {

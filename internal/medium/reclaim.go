@@ -76,7 +76,7 @@ func (m *Medium) keepOnce(ctx context.Context) error {
 	if err := m.writeNote(ctx); err != nil {
 		return err
 	}
-	if h := m.own.head(); len(h.Sealed)+len(h.Dropped) < manifestAfter {
+	if h := m.own.head(); len(h.Sealed)+len(h.Dropped) < manifestAfter && len(h.Abandoned) == 0 {
 		return nil
 	}
 	return m.writeManifest(ctx, nil)
@@ -377,6 +377,8 @@ func (m *Medium) fate(seg atoll.SegmentID, head catalog.Head) fate {
 	st, _, copyset := s.get()
 	r := m.table.rare[seg.Ordinal]
 	switch {
+	case st == stateGone && copyset == 0: // It was abandoned in a range.
+		return fateDropped
 	case st == stateNone, copyset != seg.Copyset:
 		return fateUnknown
 	case st == stateGone, st == stateVirtual && r != nil && r.removed:
