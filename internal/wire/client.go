@@ -131,6 +131,13 @@ func (c *Client) call(ctx context.Context, m method, l *link, r *request, buf *h
 	if buf != nil {
 		h.payload, h.sum, h.dataCRC = len(buf.Bytes()), true, checksum(buf.Bytes())
 	}
+	if size := int64(h.payload + room); size > smallRequest {
+		if err := l.bulk.Acquire(ctx, size); err != nil {
+			buf.Release()
+			return response{}, nil, fmt.Errorf("wait for %s: %w: %w", l.o.addr, atoll.ErrTimeout, err)
+		}
+		defer l.bulk.Release(size)
+	}
 	conn, k, err := c.reserve(ctx, m, l, h.payload+room+minCost, dst)
 	if err != nil {
 		buf.Release()

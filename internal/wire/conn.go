@@ -77,6 +77,10 @@ type call struct {
 
 func (c *call) id() uint64 { return uint64(c.gen)<<32 | uint64(c.index) }
 
+// ErrInterrupted is the ErrUnreachable of a connection that broke or timed out. The peer has not refused, and may only
+// be slow.
+var ErrInterrupted = fmt.Errorf("%w", atoll.ErrUnreachable)
+
 // errDropped ends the reading of a payload that nobody wants.
 var errDropped = errors.New("payload not wanted")
 
@@ -109,10 +113,15 @@ func (c *conn) run() {
 func (c *conn) serve() (made bool, err error) {
 	l := c.link
 	l.o.metrics.dialed()
+	began := time.Now()
 	stream, err := c.dial()
 	if err != nil {
-		if !errors.Is(err, atoll.ErrIdentity) && !errors.Is(err, atoll.ErrVersion) {
+		switch {
+		case errors.Is(err, atoll.ErrIdentity) || errors.Is(err, atoll.ErrVersion):
+		case time.Since(began) >= min(dialTimeout, helloTimeout):
 			err = c.unreachable(err)
+		default:
+			err = fmt.Errorf("connection to %s: %w: %v", l.o.addr, atoll.ErrUnreachable, err)
 		}
 		l.o.log.Debug("connection not made", "err", err)
 		return false, err
@@ -132,11 +141,11 @@ func (c *conn) serve() (made bool, err error) {
 	return true, c.unreachable(err)
 }
 
-// unreachable makes ErrUnreachable of whatever went wrong on the connection. The
+// unreachable makes ErrInterrupted of whatever went wrong on the connection. The
 // kind of err is dropped on purpose: a damaged frame says nothing about what the
 // node stores.
 func (c *conn) unreachable(err error) error {
-	return fmt.Errorf("connection to %s: %w: %v", c.link.o.addr, atoll.ErrUnreachable, err)
+	return fmt.Errorf("connection to %s: %w: %v", c.link.o.addr, ErrInterrupted, err)
 }
 
 // dial connects and says hello.
@@ -250,13 +259,13 @@ func (c *conn) watch(ctx context.Context) {
 			c.ping()
 		}
 		if silent > silentTicks {
-			c.kill(fmt.Errorf("reach %s: nothing heard for %v: %w", c.link.o.addr, silentTicks*tick, atoll.ErrUnreachable))
+			c.kill(fmt.Errorf("reach %s: nothing heard for %v: %w", c.link.o.addr, silentTicks*tick, ErrInterrupted))
 			return
 		}
 		var busy bool
 		busy, total, unused = c.usage(total, unused)
 		if !busy && unused > idleTicks {
-			c.kill(fmt.Errorf("reach %s: idle: %w", c.link.o.addr, atoll.ErrUnreachable))
+			c.kill(fmt.Errorf("reach %s: idle: %w", c.link.o.addr, ErrInterrupted))
 			return
 		}
 		c.expire(time.Now().Add(-atoll.RequestTimeout))
@@ -324,7 +333,7 @@ func (c *conn) register(m method, cost int, app *Append, dst []byte) (*call, uin
 		return nil, 0, nil, c.mu.refusal
 	}
 	if c.mu.dead {
-		return nil, 0, nil, fmt.Errorf("reach %s: %w", c.link.o.addr, atoll.ErrUnreachable)
+		return nil, 0, nil, fmt.Errorf("reach %s: %w", c.link.o.addr, ErrInterrupted)
 	}
 	if c.mu.count >= c.mu.requests || c.mu.count > 0 && c.mu.used+cost > c.mu.window {
 		if c.mu.room == nil {

@@ -37,7 +37,7 @@
 //	    other requests wait for room until their context ends, and makes a server
 //	    stop reading from the connection.
 //	L7  A peer that answers nothing for two seconds is given up, whatever TCP
-//	    thinks.
+//	    thinks. A server that is receiving a request says so every second.
 //
 // Locks: link.mu, conn.mu and sender.mu guard memory work only, and none is
 // taken while another is held. sender.writing comes before sender.mu, and only

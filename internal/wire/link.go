@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
 )
@@ -29,6 +31,11 @@ const (
 	firstRequests = 256
 	// Each request counts at least this much against the window.
 	minCost = 256
+
+	// Requests other than appends that move more than smallRequest bytes take turns within bulkWindow. They thus
+	// neither fill the window of appends, nor wait for long once they are sent.
+	smallRequest = 32 << 10
+	bulkWindow   = 8 << 20
 )
 
 // linkOptions is what a link needs; see PeersOptions.
@@ -49,6 +56,7 @@ type link struct {
 	ctx  context.Context // ends with close
 	stop context.CancelFunc
 	wg   sync.WaitGroup
+	bulk *semaphore.Weighted
 
 	mu struct {
 		sync.Mutex // guards the fields below
@@ -68,7 +76,7 @@ func newLink(o linkOptions) *link {
 	if strings.HasPrefix(o.addr, "unix:") {
 		o.tls = nil
 	}
-	l := &link{o: o}
+	l := &link{o: o, bulk: semaphore.NewWeighted(bulkWindow)}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	return l
 }

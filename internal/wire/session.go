@@ -124,7 +124,11 @@ func (c *session) drain() {
 // check closes the connection if nothing was received for long, or if the peer
 // takes nothing of what is being sent. Only the server's watcher calls it.
 func (c *session) check(now time.Time) {
-	if heard := c.heard.Load(); heard != c.lastSeen || c.used.Load() > 0 {
+	heard := c.heard.Load()
+	if heard != c.lastSeen && c.used.Load() > 0 {
+		c.pong(0) // On a full link the peer's pings wait behind its payloads (L7).
+	}
+	if heard != c.lastSeen || c.used.Load() > 0 {
 		c.lastSeen, c.lastTime = heard, now
 	}
 	since := c.writing.Load()
