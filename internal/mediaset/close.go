@@ -241,7 +241,10 @@ func (v *Set) Close() error {
 	}
 	v.mu.Unlock()
 	v.noOpen()
-	defer time.AfterFunc(StopTimeout, v.noClose).Stop()
+	writing, stop := v.nodes.WhileWriting(v.closing, StopTimeout)
+	defer stop()
+	context.AfterFunc(writing, v.noClose)
+	defer time.AfterFunc(CloseTimeout, v.noClose).Stop()
 	defer v.noClose()
 	var wg sync.WaitGroup
 	for _, o := range all {

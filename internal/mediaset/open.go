@@ -19,9 +19,9 @@ const (
 	IdleClose = 30 * time.Second
 	// OpenTimeout bounds opening a volume: another primary's lease, recovery and replay.
 	OpenTimeout = 30 * time.Second
-	// CloseTimeout bounds the checkpoint of a volume at its end, and StopTimeout
-	// that of all when the server stops. What is not done by then is left to the
-	// recovery of the next open.
+	// CloseTimeout bounds the checkpoint of a volume at its end, and that of all when the server
+	// stops. A stop also ends after StopTimeout without a write. What is not done by then is left
+	// to the recovery of the next open.
 	CloseTimeout = 30 * time.Second
 	StopTimeout  = 6 * time.Second
 	// ReplayBytes is how much log a medium may leave to replay when it is closed.

@@ -78,7 +78,7 @@ type Set struct {
 	wg        sync.WaitGroup
 
 	opening context.Context // opening ends when the set closes.
-	closing context.Context // closing ends StopTimeout later.
+	closing context.Context // closing ends at least StopTimeout later.
 	noOpen  context.CancelFunc
 	noClose context.CancelFunc
 

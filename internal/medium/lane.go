@@ -157,7 +157,7 @@ func (m *Medium) mark(ctx context.Context) (Mark, error) {
 	if err := m.check(); err != nil {
 		return Mark{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, stream.MaxOutage) // The writer gives up sooner without progress.
 	defer cancel()
 	m.mu.Lock()
 	mark := m.mu.man.Mark

@@ -54,6 +54,7 @@ type codedReader struct {
 // read fills dst with payload of a shard that lies in one batch.
 func (r *codedReader) read(ctx context.Context, shard int, at atoll.BlockNo, dst []byte, sums []uint32) error {
 	n := r.n
+	n.hedges.earn(len(dst))
 	p, err := n.peer(r.ids[shard])
 	if err == nil && p.local && !p.load.slow(n.epoch) && !n.suspected(p.id) {
 		if err = n.readShard(ctx, p, r, shard, at, dst, sums); err != nil {
@@ -78,22 +79,24 @@ func (r *codedReader) readAny(ctx context.Context, p *peer, err error, shard int
 	n.wg.Go(func() { own <- r.readOwn(ctx, p, shard, at, len(dst)) })
 	timer := time.NewTimer(p.load.hedge(len(dst)))
 	defer timer.Stop()
-	select {
-	case a := <-own:
-		if a.err == nil {
-			copy(dst, a.buf.Bytes())
-			a.buf.Release()
-			return nil
+	for began := n.now(); ; timer.Reset(maxHedge) {
+		select {
+		case a := <-own:
+			if a.err == nil {
+				copy(dst, a.buf.Bytes())
+				a.buf.Release()
+				return nil
+			}
+			return r.rebuild(ctx, shard, at, dst, readTally{}.with(a.err), nil, false)
+		case <-timer.C:
+			stuck := p.load.stuck(n.epoch, len(dst)) || n.readExpired(began, []*peer{p})
+			if n.mayHedge(r.shape.Data*len(dst), stuck) {
+				return r.rebuild(ctx, shard, at, dst, readTally{}, own, false)
+			}
+		case <-ctx.Done():
+			n.drop(own)
+			return fmt.Errorf("read segment %v block %d: %w: %w", r.seg, at, atoll.ErrTimeout, ctx.Err())
 		}
-		return r.rebuild(ctx, shard, at, dst, readTally{}.with(a.err), nil, false)
-	case <-timer.C:
-		if n.metrics != nil {
-			n.metrics.hedges.Inc()
-		}
-		return r.rebuild(ctx, shard, at, dst, readTally{}, own, false)
-	case <-ctx.Done():
-		n.drop(own)
-		return fmt.Errorf("read segment %v block %d: %w: %w", r.seg, at, atoll.ErrTimeout, ctx.Err())
 	}
 }
 
@@ -143,6 +146,7 @@ func (n *Nodes) readShard(ctx context.Context, p *peer, r *codedReader, shard in
 		}
 		return fmt.Errorf("node %v, shard %d: %w", p.id, shard, err)
 	}
+	p.load.answered(began)
 	return nil
 }
 
@@ -161,7 +165,7 @@ func (r *codedReader) readOwn(ctx context.Context, p *peer, shard int, at atoll.
 // asked when the others do not suffice.
 func (r *codedReader) rebuild(ctx context.Context, shard int, at atoll.BlockNo, dst []byte, tally readTally, own chan shardAnswer, too bool) error {
 	n := r.n
-	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	peers, order := r.others(shard, &tally)
 	if p, err := n.peer(r.ids[shard]); too && err == nil {
@@ -170,7 +174,8 @@ func (r *codedReader) rebuild(ctx context.Context, shard int, at atoll.BlockNo, 
 	answers := make(chan shardAnswer, len(order)+1)
 	timer := time.NewTimer(maxHedge)
 	defer timer.Stop()
-	asked, waiting, have := 0, 0, 0
+	asked, have, began := 0, 0, n.now()
+	var awaited []*peer
 	parts := make([]*host.Buffer, r.shape.Shards())
 	defer func() {
 		for _, b := range parts {
@@ -178,27 +183,27 @@ func (r *codedReader) rebuild(ctx context.Context, shard int, at atoll.BlockNo, 
 				b.Release()
 			}
 		}
-		r.leave(answers, waiting, own)
+		r.leave(answers, len(awaited), own)
 	}()
 	ask := func() {
 		k := order[asked]
-		asked, waiting = asked+1, waiting+1
 		p := peers[k]
+		asked, awaited = asked+1, append(awaited, p)
 		n.wg.Go(func() { answers <- r.readOwn(ctx, p, k, at, len(dst)) })
 	}
 	for {
-		for have+waiting < r.shape.Data && asked < len(order) {
+		for have+len(awaited) < r.shape.Data && asked < len(order) {
 			ask()
 		}
 		if have == r.shape.Data {
 			return r.reckon(shard, parts, dst)
 		}
-		if have+waiting < r.shape.Data && own == nil {
+		if have+len(awaited) < r.shape.Data && own == nil {
 			return tally.err(r.seg, at)
 		}
 		select {
 		case a := <-answers:
-			waiting--
+			awaited = slices.DeleteFunc(awaited, func(p *peer) bool { return p == peers[a.shard] })
 			if a.err != nil {
 				tally.note(a.err)
 				continue
@@ -220,9 +225,12 @@ func (r *codedReader) rebuild(ctx context.Context, shard int, at atoll.BlockNo, 
 			a.buf.Release()
 			return nil
 		case <-timer.C:
-			if asked < len(order) {
+			timer.Reset(maxHedge)
+			stuck := have+n.countWorking(awaited, len(dst)) < r.shape.Data
+			if asked < len(order) && n.mayHedge(len(dst), stuck) {
 				ask()
-				timer.Reset(maxHedge)
+			} else if n.readExpired(began, awaited) {
+				return fmt.Errorf("rebuild segment %v shard %d block %d: %w", r.seg, shard, at, atoll.ErrTimeout)
 			}
 		case <-ctx.Done():
 			return fmt.Errorf("rebuild segment %v shard %d block %d: %w: %w", r.seg, shard, at, atoll.ErrTimeout, ctx.Err())

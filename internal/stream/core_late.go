@@ -2,22 +2,27 @@ package stream
 
 import (
 	"fmt"
-	"math/bits"
-	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
+// lookAgain is the pause between the core's searches for a node that could take a silent one's place.
+const lookAgain = 50 * time.Millisecond
+
+// nodeView is what the core asks about nodes, which it shares with the other writers of its process.
+type nodeView interface {
+	// silence returns the time since the node last completed a request of any writer.
+	silence(atoll.NodeID) time.Duration
+	// replaceable reports whether other nodes can take the place of these at no cost in redundancy.
+	replaceable([]atoll.NodeID) bool
+	// expendable reports whether the node is already known to have stalled, and writes can go on without it.
+	expendable(atoll.NodeID) bool
+}
+
 // tick looks for what is late.
 func (c *writerCore) tick(ev event) {
 	c.commit() // what waited for the lease
-	if c.awake-c.forgiven > time.Second {
-		c.forgiven = c.awake
-		for i := range c.strikes {
-			c.strikes[i] /= 2
-		}
-	}
 	if c.cur != nil && c.inflight > 0 {
 		c.lateAppends()
 	}
@@ -32,11 +37,19 @@ func (c *writerCore) tick(ev event) {
 // short reports whether the current segment has too few copies.
 func (c *writerCore) short() bool { return c.cur != nil && len(c.cur.nodes) < c.cfg.copies }
 
+// keepMinimum lets no batch go to a segment that was placed before the minimum of replicas rose.
+func (c *writerCore) keepMinimum() {
+	if c.cur != nil && len(c.cur.nodes) < c.cfg.minCopies {
+		c.rolling = c.cur
+	}
+	if c.next != nil && c.next.state != segRegistering && len(c.next.nodes) < c.cfg.minCopies {
+		c.abandonNext()
+	}
+}
+
 // patient returns a limit as it is now: twice as long for each segment that was given up as late
 // since appends were last quick. Else, when all disks are slow, none would ever be in time.
-func (c *writerCore) patient(limit time.Duration) time.Duration {
-	return max(limit, min(limit<<c.setbacks, c.cfg.timeout/2))
-}
+func (c *writerCore) patient(limit time.Duration) time.Duration { return limit << c.setbacks }
 
 // setBack notes that entries wait for another segment because copies were late.
 func (c *writerCore) setBack() { c.setbacks = min(c.setbacks+1, maxSetbacks) }
@@ -48,68 +61,26 @@ func (c *writerCore) inTime(took time.Duration) {
 	}
 }
 
-// lateAppends counts overdue batches and gives up on copies that are too late.
-// A copy counts as late only while another has answered the same batch: when
-// all are slow it is not the copy's fault, and only the longer limit holds.
+// lateAppends gives up the current segment if a replica is too late with the oldest batch that it lacks.
 func (c *writerCore) lateAppends() {
-	soft := c.patient(min(max(10*c.latency.p99(), c.cfg.soft), c.cfg.hard))
+	s := c.cur
 	for no := c.firstNo; no < c.firstNo+uint64(c.inflight); no++ {
 		b := c.batch(no)
-		age := c.awake - b.sent
-		missing := c.cur.all() &^ b.durable
-		if missing == 0 || age < soft {
+		if b.durable == s.all() {
 			continue
 		}
-		limit := c.cfg.silent
-		if b.durable != 0 {
-			limit = c.cfg.hard
+		if late := c.suspectLate(s, b.durable, b.sent); late != 0 {
+			s.unsure |= late
+			c.setBack()
+			c.breakOff()
 		}
-		late := uint8(0)
-		for i, node := range c.cur.nodes {
-			bit := uint8(1) << i
-			if missing&bit == 0 {
-				continue
-			}
-			if b.durable != 0 && b.sent >= c.struck[i] { // One stall counts once, however many batches wait behind it.
-				c.struck[i] = c.awake
-				c.strikes[i]++
-				if c.strikes[i] == 1 && c.next != nil && slices.Contains(c.next.nodes, node) {
-					c.abandonNext() // have another ready when the worst comes
-				}
-			}
-			if age >= c.patient(limit) || c.strikes[i] > 3 {
-				late |= bit
-			}
-		}
-		if late != 0 {
-			c.copiesLate(late, age)
-			return
-		}
+		return
 	}
 }
 
-// copiesLate gives up the current segment because copies are too slow.
-func (c *writerCore) copiesLate(late uint8, age time.Duration) {
-	s := c.cur
-	s.unsure |= late
-	for ; late != 0; late &= late - 1 {
-		node := s.nodes[bits.TrailingZeros8(late)]
-		c.suspect(node, fmt.Errorf("append on node %v unanswered for %v: %w", node, age, atoll.ErrTimeout))
-	}
-	c.setBack()
-	c.breakOff()
-}
-
-// lateCreates gives up a next segment that takes too long to make. While there
-// is another to write to, nobody waits for it and it may take its time.
+// lateCreates gives up a next segment that takes too long to make.
 func (c *writerCore) lateCreates() {
-	s := c.next
-	age := c.awake - s.since
-	limit := c.cfg.silent
-	if s.created != 0 && c.cur == nil {
-		limit = c.cfg.hard
-	}
-	if age < c.patient(limit) {
+	if s := c.next; c.suspectLate(s, s.created, s.since) == 0 {
 		return
 	}
 	if c.cur == nil {
@@ -117,9 +88,77 @@ func (c *writerCore) lateCreates() {
 	} else {
 		c.backOff()
 	}
+}
+
+// suspectLate judges the replicas of s that have not answered a request, and returns those that it gives up (W6).
+// A request's age alone says nothing, because it includes the queues of a full link or a busy disk.
+func (c *writerCore) suspectLate(s *coreSeg, answered uint8, asked time.Duration) (late uint8) {
+	age := c.awake - asked
+	if age < c.cfg.hard || c.awake < s.lookAt {
+		return 0
+	}
+	s.lookAt = c.awake + lookAgain
+	holdsUp := s == c.cur || c.cur == nil
+	quick := c.patient(c.cfg.silent)
+	if answered != 0 && holdsUp {
+		quick = c.patient(c.cfg.hard)
+	}
+	var stalled, silent uint8
+	var longest time.Duration
 	for i, node := range s.nodes {
-		if s.created&(1<<i) == 0 {
-			c.suspect(node, fmt.Errorf("create on node %v unanswered for %v: %w", node, age, atoll.ErrTimeout))
+		if answered&(1<<i) != 0 {
+			continue
+		}
+		silence := min(c.awake-c.awaitedSince(node, asked), c.cfg.nodes.silence(node))
+		longest = max(longest, silence)
+		stillStalled := silence >= 2*c.cfg.hard && c.cfg.nodes.expendable(node)
+		if silence >= c.cfg.stall || stillStalled {
+			stalled |= 1 << i
+		} else if min(silence, age) >= quick {
+			silent |= 1 << i
 		}
 	}
+	if holdsUp && longest < age {
+		c.progressed(c.now - longest)
+	}
+	late, cause := stalled, errStalled
+	if stalled == 0 && silent != 0 && c.cfg.nodes.replaceable(s.pick(silent)) {
+		late, cause = silent, atoll.ErrTimeout
+	}
+	for _, node := range s.pick(late) {
+		c.suspect(node, asked, fmt.Errorf("request to node %v unanswered for %v: %w", node, age, cause))
+	}
+	return late
+}
+
+// pick returns the nodes of the replicas in a mask.
+func (s *coreSeg) pick(mask uint8) (ids []atoll.NodeID) {
+	for i, id := range s.nodes {
+		if mask&(1<<i) != 0 {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// awaitedSince returns when the wait for a node began: with the given request, or with an earlier one that was lost.
+func (c *writerCore) awaitedSince(node atoll.NodeID, asked time.Duration) time.Duration {
+	if since, ok := c.awaited[node]; ok {
+		return min(since, asked)
+	}
+	return asked
+}
+
+// interrupted notes that a request ended without the node's answer, and returns the error to report. The wait goes on
+// across retries, so a node whose connections keep breaking stalls like one that is silent.
+func (c *writerCore) interrupted(node atoll.NodeID, asked time.Duration, err error) error {
+	since, again := c.awaited[node]
+	if !again {
+		since = max(asked, c.awake-c.cfg.nodes.silence(node))
+		c.awaited[node] = since
+	}
+	if c.awake-since >= c.cfg.stall {
+		return fmt.Errorf("%w: %w", err, errStalled)
+	}
+	return err
 }

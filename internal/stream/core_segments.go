@@ -9,18 +9,21 @@ import (
 )
 
 // copyFailed gives up the current segment because of one of its copies.
-func (c *writerCore) copyFailed(copy int, err error) {
+func (c *writerCore) copyFailed(copy int, asked time.Duration, err error) {
 	if isFenced(err) {
 		c.stop(err)
 		return
 	}
 	c.cur.unsure |= 1 << copy
-	c.suspect(c.cur.nodes[copy], refusal(err, Reclaim)) // a disk that refuses a write has no reserve
+	c.suspect(c.cur.nodes[copy], asked, refusal(err, Reclaim)) // a disk that refuses a write has no reserve
 	c.breakOff()
 }
 
 // suspect reports a node and gives up a next segment on it.
-func (c *writerCore) suspect(node atoll.NodeID, err error) {
+func (c *writerCore) suspect(node atoll.NodeID, asked time.Duration, err error) {
+	if isDelay(err) {
+		err = c.interrupted(node, asked, err)
+	}
 	c.failures++
 	c.failed = append(c.failed, failure{node, c.failures})
 	if len(c.failed) > 2*atoll.MaxCopies {
@@ -53,7 +56,6 @@ func (c *writerCore) abandon(s *coreSeg) {
 func (c *writerCore) breakOff() {
 	s := c.cur
 	c.cur, c.rolling, c.lastLength = nil, nil, s.acked
-	c.strikes = [atoll.MaxCopies]int{}
 	c.firstNo += uint64(c.inflight)
 	c.inflight = 0
 	c.sent = c.head
@@ -83,7 +85,6 @@ func (c *writerCore) finishCur() {
 	s := c.cur
 	atoll.Assert(c.inflight == 0 && s.acked == s.end, "seal of segment %v at %d of %d", s.id, s.acked, s.end)
 	c.cur, c.lastLength = nil, s.acked
-	c.strikes = [atoll.MaxCopies]int{}
 	if s.acked == 0 {
 		c.abandon(s)
 		return
@@ -234,7 +235,7 @@ func (c *writerCore) createFailed(copy int, err error) {
 		c.abandonNext()
 		return
 	}
-	c.suspect(c.next.nodes[copy], err)
+	c.suspect(c.next.nodes[copy], c.next.since, err)
 }
 
 // wantSegment takes the next segment into use or asks for one.

@@ -18,9 +18,9 @@ const (
 
 // coreConfig is what the core is told once. Times are on the shell's clock.
 type coreConfig struct {
-	timeout  time.Duration // an entry fails when it is older
-	soft     time.Duration // least time after which a copy is overdue
-	hard     time.Duration // a copy that is overdue by this has failed, when others answered
+	timeout  time.Duration // An entry fails after this long without progress.
+	stall    time.Duration // A node that is silent for this long has failed.
+	hard     time.Duration // Another node may take its place after this, when other replicas answered.
 	silent   time.Duration // the same when no copy answered
 	idle     time.Duration // an unused segment is sealed after this; 0 = never
 	retry    time.Duration // first pause between tries to get a segment
@@ -29,6 +29,9 @@ type coreConfig struct {
 	copies   int           // that the policy asks for
 	pipe     int           // payload blocks worth a batch of their own while others are on their way
 	bugs     Bugs
+
+	minCopies int // minCopies is the minimum of replicas if one is set, and else 0.
+	nodes     nodeView
 }
 
 // writerCore decides what a writer does on each event. It is a value without
@@ -43,6 +46,10 @@ type writerCore struct {
 	awake time.Duration // like now, but without the time this process slept
 	valid bool          // the lease held at the last event; acknowledgements wait while not
 	grace time.Duration // see deadline
+
+	renewed  time.Duration                  // Entries that have waited for the minimum of replicas do not time out before this.
+	progress time.Duration                  // Whatever the entries wait for last moved at this time.
+	awaited  map[atoll.NodeID]time.Duration // Requests to these nodes have been lost since these times of awake.
 
 	entries          [maxEntries]coreEntry // by position modulo size
 	head, sent, tail uint64
@@ -60,14 +67,10 @@ type writerCore struct {
 	batches  [maxInflight]coreBatch // ring, oldest first
 	firstNo  uint64                 // number of the oldest batch on its way
 	inflight int
-	latency  latencies
-	strikes  [atoll.MaxCopies]int           // stalls of the current segment's copies
-	struck   [atoll.MaxCopies]time.Duration // Each replica got its last strike then.
-	forgiven time.Duration                  // when strikes were halved last
-	failed   []failure                      // latest failures of nodes
-	failures int                            // ever
-	tries    int                            // to get a segment, without success
-	setbacks int                            // see patient
+	failed   []failure // latest failures of nodes
+	failures int       // ever
+	tries    int       // to get a segment, without success
+	setbacks int       // see patient
 	retryAt  time.Duration
 	lastErr  error // why there is no segment
 	lastUse  time.Duration
@@ -117,18 +120,18 @@ type coreSeg struct {
 	batches  int
 	holds    bool // holds back acknowledgements until recorded
 
-	tentative bool // The segment must be confirmed before its first batch (R1).
+	lookAt    time.Duration // The core judges its replicas again at this time of awake.
+	tentative bool          // The segment must be confirmed before its first batch (R1).
 }
 
 func (s *coreSeg) all() uint8 { return 1<<len(s.nodes) - 1 }
 
 type coreBatch struct {
-	first      uint64 // position of the first entry
-	n          int
-	end        atoll.BlockNo
-	sent       time.Duration // awake
-	durable    uint8         // copies that have it
-	firstAfter time.Duration
+	first   uint64 // position of the first entry
+	n       int
+	end     atoll.BlockNo
+	sent    time.Duration // awake
+	durable uint8         // copies that have it
 }
 
 type failure struct {
@@ -210,7 +213,7 @@ type effect struct {
 }
 
 func newWriterCore(cfg coreConfig) *writerCore {
-	return &writerCore{cfg: cfg, valid: true}
+	return &writerCore{cfg: cfg, valid: true, awaited: map[atoll.NodeID]time.Duration{}}
 }
 
 // step applies one event and settles. The effects are valid until the next call.
@@ -283,6 +286,9 @@ func (c *writerCore) entry(pos uint64) *coreEntry { return &c.entries[pos%maxEnt
 
 func (c *writerCore) addEntry(ev event) {
 	atoll.Assert(c.room() > 0, "writer core is full")
+	if c.head == c.tail {
+		clear(c.awaited)
+	}
 	*c.entry(c.tail) = coreEntry{ev.recs, ev.block, ev.now + c.cfg.timeout, ev.class == Reclaim}
 	c.tail++
 	c.waitBlocks += ev.block
@@ -307,12 +313,8 @@ func (c *writerCore) answered(ev event) {
 		return // of a segment already given up
 	}
 	if ev.err != nil {
-		c.copyFailed(ev.copy, ev.err)
+		c.copyFailed(ev.copy, b.sent, ev.err)
 		return
-	}
-	if b.durable == 0 {
-		b.firstAfter = c.awake - b.sent
-		c.latency.add(b.firstAfter)
 	}
 	b.durable |= 1 << ev.copy
 	c.commit()
@@ -329,6 +331,8 @@ func (c *writerCore) commit() {
 			return // a tick looks again
 		}
 		c.cur.acked = b.end
+		c.progressed(c.now)
+		clear(c.awaited)
 		c.inTime(c.awake - b.sent)
 		c.share.acknowledged(c.awake - b.sent)
 		end := b.first + uint64(b.n)
@@ -346,6 +350,7 @@ func (c *writerCore) commit() {
 func (c *writerCore) settle() {
 	for c.stopped == nil {
 		c.expire()
+		c.keepMinimum()
 		c.wantSegment()
 		if c.cur != nil {
 			c.sendBatches()
@@ -460,7 +465,8 @@ func (c *writerCore) wake() (time.Duration, bool) {
 		return 0, false
 	}
 	const step = 10 * time.Millisecond
-	if c.inflight > 0 || c.next != nil && c.next.state == segCreating {
+	retries := c.head < c.tail && len(c.awaited) > 0 // The pauses between retries count as time awake.
+	if c.inflight > 0 || retries || c.next != nil && c.next.state == segCreating {
 		return c.now + step, true
 	}
 	if c.head < c.tail {

@@ -89,10 +89,11 @@ func TestDirectStuck(t *testing.T) {
 	})
 }
 
-// A lone append whose nodes answer in their own goroutines does not wait for one that hangs.
+// A lone append whose nodes answer in their own goroutines does not wait for one that hangs,
+// if another can take its place.
 func TestLoneAppendLeavesStuckNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newFakeCluster(t, 3)
+		c := newFakeCluster(t, 4)
 		w := c.writer(nil)
 		for key := range uint64(2 * aloneRuns) {
 			mustAppend(t, w, key, 1)
@@ -101,13 +102,14 @@ func TestLoneAppendLeavesStuckNode(t *testing.T) {
 		if !w.flights[0].appends[0].Alone {
 			t.Fatal("the appends are not marked as lone ones")
 		}
-		c.nodes[1].pause()
+		stuck := c.nodes[w.flights[0].appends[0].Node]
+		stuck.pause()
 		began := time.Now()
 		mustAppend(t, w, 100, 1)
 		if took := time.Since(began); took > time.Second/2 {
 			t.Errorf("it took %v of virtual time", took)
 		}
-		c.nodes[1].resume()
+		stuck.resume()
 		if err := w.Close(context.Background()); err != nil {
 			t.Error(err)
 		}

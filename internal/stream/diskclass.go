@@ -22,7 +22,7 @@ func (h health) within(st *catalog.State, diskClass string) health {
 	}
 	other := func(id atoll.NodeID) bool { return st.Nodes[id].Class() != diskClass }
 	return health{
-		good: ofClass(h.good, diskClass), suspect: ofClass(h.suspect, diskClass),
+		good: ofClass(h.good, diskClass), slow: ofClass(h.slow, diskClass), suspect: ofClass(h.suspect, diskClass),
 		full: slices.DeleteFunc(slices.Clone(h.full), other), down: slices.DeleteFunc(slices.Clone(h.down), other),
 	}
 }

@@ -37,6 +37,9 @@
 //	W5 An entry that failed may be in the log only if its error is
 //	   ErrOutcomeUnknown, and then before all entries submitted later.
 //	   After ErrFenced the writer acknowledges nothing more.
+//	W6 A segment gets fewer replicas, hosts or racks than the cluster allows only
+//	   for nodes that are down, have refused a request, or have made no progress
+//	   for the replica timeout. No batch goes to fewer replicas than the minimum.
 //	R1 A length counts as evidence only with grade Torn or better, or Absent
 //	   (length 0). A lone answer counts only when it is Clean, or Absent for a
 //	   tentative segment. Such a segment takes no batch until the catalog has

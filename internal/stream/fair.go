@@ -4,17 +4,22 @@ import (
 	"math"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/qos"
 )
 
-// fairShare connects a writer's core to the qos.Fair of its process. It belongs to whoever has the writer's turn.
-// A nil fairShare holds nothing back.
+// fairShare connects a writer's core to the qos.Windows and the qos.Fair of its process. It belongs to whoever has the
+// writer's turn. A nil fairShare holds nothing back.
 type fairShare struct {
 	flow   *qos.Flow
+	sender *qos.Sender
+	writer *Writer
 	core   *writerCore
+	seg    *coreSeg      // The sender has the peers of this segment.
 	offset time.Duration // offset converts the writer's clock to that of its Nodes.
-	waits  bool          // A batch was refused since the last report.
+	waits  bool          // The flow refused a batch since the last report.
+	queued bool          // The sender did.
 }
 
 func newFairShare(w *Writer) *fairShare {
@@ -25,7 +30,10 @@ func newFairShare(w *Writer) *fairShare {
 		}
 	}
 	nodes := w.opts.Nodes
-	return &fairShare{flow: nodes.fair.NewFlow(w.opts.Lane == catalog.Bulk, wake), core: w.core, offset: w.start.Sub(nodes.epoch)}
+	return &fairShare{
+		flow: nodes.fair.NewFlow(w.opts.Lane == catalog.Bulk, wake), sender: nodes.windows.NewSender(wake),
+		writer: w, core: w.core, offset: w.start.Sub(nodes.epoch),
+	}
 }
 
 func (s *fairShare) now() time.Duration { return s.core.now + s.offset }
@@ -42,12 +50,36 @@ func (s *fairShare) inFlight() qos.Load {
 	return load
 }
 
+// unanswered returns the blocks that some replica has yet to answer for.
+func (s *fairShare) unanswered() int {
+	c := s.core
+	if c.inflight == 0 || c.cur == nil {
+		return 0
+	}
+	answered := c.cur.acked
+	for no := c.firstNo; c.batch(no) != nil && c.batch(no).durable == c.cur.all(); no++ {
+		answered = c.batch(no).end
+	}
+	return int(c.cur.end - answered)
+}
+
 // batchLimit returns how many blocks the next batch should have at most, or 0 if it has to wait.
 func (s *fairShare) batchLimit() int {
 	if s == nil {
 		return math.MaxInt
 	}
 	c := s.core
+	if s.seg != c.cur {
+		s.seg = c.cur
+		s.sender.SetPeers(s.writer.seg(c.cur.no).windows)
+	}
+	s.queued = !s.sender.Ask(s.unanswered(), min(c.waitBlocks, atoll.MaxBatchBlocks))
+	if s.queued {
+		if c.inflight == 0 { // The writers ahead either make progress or leave the peer.
+			c.progressed(c.now)
+		}
+		return 0
+	}
 	limit := s.flow.Ask(s.now(), s.inFlight(), qos.Load{Writes: c.waitRecs, Blocks: c.waitBlocks})
 	s.waits = limit == 0
 	return limit
@@ -64,6 +96,7 @@ func (s *fairShare) acknowledged(took time.Duration) {
 func (s *fairShare) report() {
 	if s != nil {
 		s.flow.Report(s.now(), s.inFlight(), s.waits && s.core.stopped == nil)
-		s.waits = false
+		s.sender.Report(s.unanswered(), (s.waits || s.queued) && s.core.stopped == nil)
+		s.waits, s.queued = false, false
 	}
 }

@@ -16,6 +16,7 @@ import (
 type flight struct {
 	slot    int
 	batch   uint64
+	seg     *writerSeg
 	vec     *host.Vec
 	pending int           // copies that have not answered
 	queued  time.Duration // of its oldest entry
@@ -41,7 +42,7 @@ func (w *Writer) flight() *flight {
 func (w *Writer) send(fx effect) {
 	s := w.seg(fx.seg)
 	f := w.flight()
-	f.batch, f.sent = fx.batch, w.now()
+	f.seg, f.batch, f.sent = s, fx.batch, w.now()
 	f.vec = w.encode(s, fx)
 	f.queued = w.ring[fx.first%maxEntries].queued
 	f.pending = len(s.nodes)
@@ -108,6 +109,10 @@ func (w *Writer) answer(a *wire.Append, ev event) {
 		observe(m.node, a.Queued)
 		observe(m.commit, a.Commit)
 		observe(m.wire, max(ev.now-f.sent-a.Queued-a.Commit, 0))
+	}
+	if a.Err == nil {
+		f.seg.progress[copy].completed(ev.now + w.core.share.offset)
+		f.seg.windows[copy].Answered(f.vec.Size()/atoll.BlockSize, ev.now-f.sent)
 	}
 	w.core.apply(event{kind: evAnswer, now: ev.now, valid: ev.valid, batch: f.batch, copy: copy, err: a.Err})
 	f.pending--

@@ -12,6 +12,9 @@ type load struct {
 	reading atomic.Int64 // reads under way
 	average atomic.Int64 // of a small read in nanoseconds, recent ones weigh most
 	since   atomic.Int64 // when it answered last, or when the oldest of the reads under way began
+
+	usual atomic.Int64 // usual is like average, but of whole reads that succeeded.
+	heard atomic.Int64 // The node's silence began at this time. Reads that were given up do not end it.
 }
 
 // Bounds of what a node may take for a read.
@@ -20,6 +23,12 @@ const (
 	stuckRead = 30 * time.Millisecond // without any answer
 	minHedge  = 2 * time.Millisecond
 	maxHedge  = 50 * time.Millisecond
+
+	// A node is stuck once it has answered no read for four times what is usual, within these bounds. The lower one grows
+	// by a second for each stuckRate bytes of the read.
+	minStuck  = 200 * time.Millisecond
+	maxStuck  = 3 * time.Second
+	stuckRate = 1 << 20
 
 	remoteCost   = 2 * time.Millisecond // what a local read may take before remote nodes are considered
 	retryAfter   = 16                   // times its average read
@@ -34,7 +43,10 @@ const (
 func (l *load) begin(epoch time.Time) time.Duration {
 	now := time.Since(epoch)
 	if l.reading.Add(1) == 1 {
-		l.since.Store(int64(now))
+		last := l.since.Swap(int64(now))
+		if answered := l.heard.Load() >= last; answered || now-time.Duration(last) > minStuck {
+			l.heard.Store(int64(now))
+		}
 	}
 	return now
 }
@@ -47,6 +59,24 @@ func (l *load) end(epoch time.Time, began time.Duration, bytes int) {
 	old := l.average.Load()
 	took := max(now-began-extra(bytes), 0)
 	l.average.Store(old + (int64(took)-old)/8)
+}
+
+// answered notes that a read which has just ended was a success.
+func (l *load) answered(began time.Duration) {
+	now, old := l.since.Load(), l.usual.Load()
+	l.heard.Store(now)
+	l.usual.Store(old + (now-int64(began)-old)/8)
+}
+
+// silence returns how long a node that has reads under way has answered none.
+func (l *load) silence(epoch time.Time) time.Duration {
+	return time.Since(epoch) - time.Duration(l.heard.Load())
+}
+
+// stuck reports whether a read of so many bytes waits for more than a queue.
+func (l *load) stuck(epoch time.Time, bytes int) bool {
+	floor := minStuck + time.Duration(bytes)*time.Second/stuckRate
+	return l.silence(epoch) >= min(max(4*time.Duration(l.usual.Load()), floor), maxStuck)
 }
 
 // slow reports whether a read should be watched and hedged.

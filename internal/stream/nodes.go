@@ -33,6 +33,9 @@ type NodesOptions struct {
 	// connection. What it returns is closed, when it is an io.Closer, once the
 	// record names another address or incarnation. Nil: only local nodes.
 	Dial func(catalog.Node) wire.Node
+	// ReplicaTimeout returns how long a node may make no progress before writes go on without it. It must be
+	// fast. Nil or 0 means DefaultReplicaTimeout.
+	ReplicaTimeout func() time.Duration
 	// Seed makes the choices of Pick repeatable; 0 means a random one.
 	Seed    uint64
 	Log     *slog.Logger
@@ -55,6 +58,12 @@ type Nodes struct {
 	closed  atomic.Bool
 	space   spaceView
 	fair    qos.Fair
+	windows qos.Windows
+	hedges  hedgeBudget
+
+	timeout      func() time.Duration
+	progress     sync.Map     // progress maps the id of a node to its *progress.
+	acknowledged atomic.Int64 // A writer last acknowledged a batch at this time of now.
 
 	mu struct {
 		sync.RWMutex // guards the fields below; held for memory work only
@@ -83,6 +92,10 @@ type suspicion struct {
 	pause time.Duration
 	full  bool  // it had no space; nothing else is held against it
 	class Class // the last class for which it had none
+
+	refused bool // The node has refused a request during this suspicion.
+	stalled bool // The node has stalled while process ran it.
+	process atoll.UUID
 }
 
 // NewNodes returns the view of a process. Close ends it.
@@ -94,7 +107,7 @@ func NewNodes(o NodesOptions) *Nodes {
 		o.Seed = rand.Uint64()
 	}
 	n := &Nodes{
-		catalog: o.Catalog, dial: o.Dial, log: o.Log, metrics: o.Metrics,
+		catalog: o.Catalog, dial: o.Dial, log: o.Log, metrics: o.Metrics, timeout: o.ReplicaTimeout,
 		epoch: time.Now(), repairs: make(chan repairJob, 64),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
@@ -142,6 +155,7 @@ func (n *Nodes) AddLocal(id atoll.NodeID, w wire.Node) {
 	sums, _ := w.(wire.Summer)
 	n.mu.peers[id] = &peer{id: id, local: true, node: w, sums: sums}
 	delete(n.mu.suspects, id)
+	n.progressOf(id).failed.Store(false)
 	n.mu.Unlock()
 	if old != nil && !old.local {
 		_ = closeNode(old.node) // only dialled, nothing was written through it alone
@@ -232,6 +246,14 @@ func (n *Nodes) conn(id atoll.NodeID) wire.Node {
 	return w
 }
 
+// windowOf returns the window that a node's appends count against. The nodes of another server share its connections.
+func (n *Nodes) windowOf(id atoll.NodeID) *qos.Window {
+	if p, err := n.peer(id); err == nil && p.addr != "" {
+		return n.windows.Of(p.addr)
+	}
+	return n.windows.Of(fmt.Sprint("node ", id))
+}
+
 // noNode is a node that cannot be reached, as far as a writer calls it.
 type noNode struct {
 	wire.Node
@@ -271,8 +293,14 @@ const (
 
 // Suspect notes that a node failed or was too slow. It gets no new segments for
 // a while, twice as long each time it happens again soon, and is read last.
+// One that was only slow still gets those for which no other node can take its place.
 func (n *Nodes) Suspect(id atoll.NodeID, err error) {
-	now := time.Now()
+	now, rec := time.Now(), n.State().Nodes[id]
+	stalled := errors.Is(err, errStalled) || isDelay(err) && n.stalled(rec)
+	refused := !stalled && !isDelay(err) && !isNoSpace(err)
+	if !isDelay(err) {
+		n.progressOf(id).failed.Store(stalled || refused)
+	}
 	n.mu.Lock()
 	s := n.mu.suspects[id]
 	if s == nil {
@@ -285,8 +313,9 @@ func (n *Nodes) Suspect(id atoll.NodeID, err error) {
 	}
 	same := s.full == isNoSpace(err)
 	if !same || !now.Before(s.until) {
-		s.class = Ordinary
+		s.class, s.refused = Ordinary, false
 	}
+	s.refused, s.stalled, s.process = s.refused || refused, stalled, rec.Process
 	s.full, s.class = isNoSpace(err), max(s.class, refusedClass(err))
 	switch {
 	case same && now.Before(s.until): // several writers saw the same

@@ -2,8 +2,8 @@ package stream
 
 import "time"
 
-// MaxOutage is how much longer than its timeout an entry can wait because the process was stopped or, with
-// WriterOptions.Patient, because the lease is unconfirmed.
+// MaxOutage is how much longer than its timeout an entry can wait in a queue that moves, because the process was
+// stopped or, with WriterOptions.Patient, because the lease is unconfirmed.
 const MaxOutage = 2 * time.Minute
 
 // overslept is how late the writer's timer must be to show that the process was stopped.
@@ -26,9 +26,15 @@ func (w *Writer) excuseOutage(ev event) {
 	}
 }
 
+// progressed gives waiting entries a new timeout, because the queue ahead of them has moved.
+func (c *writerCore) progressed(at time.Duration) {
+	c.progress, c.grace = max(c.progress, at), max(c.grace, at+c.cfg.timeout)
+}
+
 // deadline returns when an entry fails: after its timeout, but not before grace, unless
 // it is late by MaxOutage.
 func (c *writerCore) deadline(pos uint64) time.Duration {
 	d := c.entry(pos).deadline
+	d = min(max(d, c.renewed), d+MaxReplicaWait)
 	return min(max(d, c.grace), d+MaxOutage)
 }

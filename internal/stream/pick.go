@@ -15,14 +15,16 @@ import (
 // health sorts the nodes of the catalog by what they are good for.
 type health struct {
 	good    []catalog.Node // in ascending order of id
+	slow    []catalog.Node // These were late a short while ago, but have not failed.
 	suspect []catalog.Node // up, but failed a short while ago
 	full    []atoll.NodeID // up, but without room
 	down    []atoll.NodeID
 }
 
 // Pick returns a copyset for a new segment: all members up, active, with room
-// and not suspected, none of them in avoid. Among the ready copysets it chooses
-// at random, weighted by free space; when none will do it makes one of healthy
+// and not failed, none of them in avoid, and slow ones only where no other can take their place.
+// Among the ready copysets it chooses at random, weighted by free space;
+// when none will do it makes one of healthy
 // nodes on different hosts where possible, with fewer copies than the policy
 // asks for if need be, but at least DefaultMin. A policy's disk class gets as many of the
 // replicas as it can take, and other classes the rest. ErrNoSpace when only space is
@@ -36,6 +38,7 @@ func (n *Nodes) pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID
 	want, least := max(p.Replicas, 1), DefaultMin(p)
 	st := n.catalog.State()
 	h := n.health(st, avoid, class)
+	h.good = h.usable(p)
 	if want > 1 && len(h.good) >= least && n.seemsCutOff(st, h) {
 		// Replicas on this server alone would tie the medium to a primary that others cannot reach.
 		return n.catalog.EnsureCopyset(ctx, n.spread(slices.Concat(h.good, h.suspect), want))
@@ -87,25 +90,10 @@ func (n *Nodes) seemsCutOff(st *catalog.State, h health) bool {
 	return probing || st.Links().Outranked(self.ID)
 }
 
-// needlesslySingle reports whether pick would choose a single node, although another has only been
-// late once or twice.
-func (n *Nodes) needlesslySingle(p catalog.Policy, class Class) bool {
-	if p.Replicas < 2 || DefaultMin(p) > 1 {
-		return false
-	}
-	h := n.health(n.catalog.State(), nil, class)
-	n.mu.RLock()
-	defer n.mu.RUnlock()
-	return len(h.good) == 1 && slices.ContainsFunc(h.suspect, func(c catalog.Node) bool {
-		s := n.mu.suspects[c.ID]
-		return !c.Report.Silent && (s == nil || s.pause <= 2*firstSuspicion)
-	})
-}
-
 // Whole reports whether Pick would find as many healthy nodes as the policy asks
 // for.
 func (n *Nodes) Whole(p catalog.Policy) bool {
-	return len(n.health(n.catalog.State(), nil, Ordinary).good) >= p.Replicas
+	return len(n.health(n.catalog.State(), nil, Ordinary).usable(p)) >= p.Replicas
 }
 
 func (n *Nodes) health(st *catalog.State, avoid []atoll.NodeID, class Class) health {
@@ -117,19 +105,22 @@ func (n *Nodes) health(st *catalog.State, avoid []atoll.NodeID, class Class) hea
 		}
 		suspect, full := n.doubt(id, now, class)
 		switch {
-		case !rec.Up || rec.Report.ReadOnly:
+		case n.down(rec) || rec.Report.ReadOnly:
 			h.down = append(h.down, id)
 		case rec.Report.Full && class == Ordinary || full:
 			h.full = append(h.full, id)
-		case suspect:
+		case suspect && n.failed(rec):
 			h.suspect = append(h.suspect, rec)
 			h.down = append(h.down, id)
+		case suspect || !rec.Up:
+			h.slow = append(h.slow, rec)
 		default:
 			h.good = append(h.good, rec)
 		}
 	}
 	byID := func(a, b catalog.Node) int { return cmp.Compare(a.ID, b.ID) }
 	slices.SortFunc(h.good, byID)
+	slices.SortFunc(h.slow, byID)
 	slices.SortFunc(h.suspect, byID)
 	slices.Sort(h.down)
 	return h

@@ -18,11 +18,11 @@ func mustClose(t *testing.T, w *Writer) {
 	}
 }
 
-// Nodes that were late once or twice are no reason to keep data in a single place.
+// Nodes that were late, however often, are no reason to keep data in a single place.
 func TestLateNodesStillGetReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		for i, want := range []int{2, 2, 1} {
+		for i, want := range []int{2, 2, 2, 2} {
 			c.view.Suspect(1, atoll.ErrTimeout)
 			c.view.Suspect(2, atoll.ErrTimeout)
 			w := c.writer(twoReplicas)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -14,7 +15,7 @@ import (
 // Read fills dst, whole blocks, from a segment at the given block, verified by
 // the node. Any copy will do: one of this process first, then the one that is
 // likely to answer soonest; a slow answer is overtaken by asking another copy as
-// well, and a copy that fails is replaced by the next. A damaged copy is
+// well, within a budget, and a copy that fails is replaced by the next. A damaged copy is
 // repaired in the background. Read fails only when no copy can give the bytes:
 // ErrCorrupt when all that answered are damaged, ErrNotExist when none has the
 // blocks, else ErrUnavailable.
@@ -32,6 +33,7 @@ func (n *Nodes) ReadSums(ctx context.Context, seg atoll.SegmentID, block atoll.B
 	}
 	var order [atoll.MaxCopies]*peer
 	count := n.order(seg, members, &order)
+	n.hedges.earn(len(dst))
 	var first error
 	skip := 0
 	if count > 0 && order[0].local && !order[0].load.slow(n.epoch) {
@@ -118,13 +120,15 @@ func (n *Nodes) readFrom(ctx context.Context, p *peer, seg atoll.SegmentID, bloc
 		}
 		return fmt.Errorf("node %v: %w", p.id, err)
 	}
+	p.load.answered(began)
 	return nil
 }
 
 // answer is what one copy said to a watched read.
 type answer struct {
-	buf *host.Buffer // nil after an error
-	err error
+	buf  *host.Buffer // nil after an error
+	err  error
+	from *peer
 }
 
 // readAny asks the copies in order, the next one when the last has failed or is
@@ -137,20 +141,21 @@ func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID,
 		tally.note(first)
 	}
 	answers := make(chan answer, atoll.MaxCopies)
-	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	asked, waiting := 0, 0
+	asked, began := 0, n.now()
+	awaited := make([]*peer, 0, atoll.MaxCopies)
 	ask := func() {
 		p := peers[asked]
 		asked++
-		waiting++
+		awaited = append(awaited, p)
 		timer.Reset(p.load.hedge(len(dst)))
 		n.wg.Go(func() { answers <- n.readOwn(ctx, p, seg, block, len(dst)) })
 	}
 	for {
-		if waiting == 0 {
+		if len(awaited) == 0 {
 			if asked == len(peers) {
 				return tally.err(seg, block)
 			}
@@ -158,7 +163,7 @@ func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID,
 		}
 		select {
 		case a := <-answers:
-			waiting--
+			awaited = slices.DeleteFunc(awaited, func(p *peer) bool { return p == a.from })
 			if a.err == nil {
 				copy(dst, a.buf.Bytes())
 				a.buf.Release()
@@ -169,11 +174,12 @@ func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID,
 			}
 			tally.note(a.err)
 		case <-timer.C:
-			if asked < len(peers) {
+			timer.Reset(maxHedge)
+			stuck := n.countWorking(awaited, len(dst)) == 0
+			if asked < len(peers) && n.mayHedge(len(dst), stuck) {
 				ask()
-				if n.metrics != nil {
-					n.metrics.hedges.Inc()
-				}
+			} else if n.readExpired(began, awaited) {
+				return fmt.Errorf("read segment %v block %d: %w", seg, block, atoll.ErrTimeout)
 			}
 		case <-ctx.Done():
 			return fmt.Errorf("read segment %v block %d: %w: %w", seg, block, atoll.ErrTimeout, ctx.Err())
@@ -186,9 +192,9 @@ func (n *Nodes) readOwn(ctx context.Context, p *peer, seg atoll.SegmentID, block
 	buf := host.Alloc(size)
 	if err := n.readFrom(ctx, p, seg, block, buf.Bytes(), nil); err != nil {
 		buf.Release()
-		return answer{err: err}
+		return answer{err: err, from: p}
 	}
-	return answer{buf: buf}
+	return answer{buf: buf, from: p}
 }
 
 // readTally sums up why copies did not give the bytes.
@@ -231,16 +237,25 @@ func (n *Nodes) Headers(ctx context.Context, seg atoll.SegmentID, from, to atoll
 	var order [atoll.MaxCopies]*peer
 	count := n.order(seg, members, &order)
 	tally := readTally{unreachable: len(members) - count}
-	for _, p := range order[:count] {
+	// A node that is late gives way to the others, and gets a second try with more time.
+	peers := slices.Clone(order[:count])
+	for i := 0; i < len(peers); i++ {
+		limit := atoll.RequestTimeout
+		if i < count {
+			limit = headersTimeout
+		}
 		var stop error
-		from, stop, err = n.headersOf(ctx, p, seg, from, to, fn)
-		if stop != nil {
+		from, stop, err = n.headersOf(ctx, peers[i], limit, seg, from, to, fn)
+		switch {
+		case stop != nil:
 			return stop
-		}
-		if err == nil {
+		case err == nil:
 			return nil
+		case i < count && errors.Is(err, atoll.ErrTimeout):
+			peers = append(peers, peers[i])
+		default:
+			tally.note(err)
 		}
-		tally.note(err)
 	}
 	if from >= to {
 		return nil
@@ -248,13 +263,21 @@ func (n *Nodes) Headers(ctx context.Context, seg atoll.SegmentID, from, to atoll
 	return tally.err(seg, from)
 }
 
+// headersTimeout is how long a node may take for some headers while there are others to ask.
+const headersTimeout = 2 * time.Second
+
 // headersOf does Headers on one copy as far as it goes; stop is an error of fn.
-func (n *Nodes) headersOf(ctx context.Context, p *peer, seg atoll.SegmentID, from, to atoll.BlockNo, fn func(segment.Header) error) (at atoll.BlockNo, stop, err error) {
+func (n *Nodes) headersOf(ctx context.Context, p *peer, limit time.Duration, seg atoll.SegmentID, from, to atoll.BlockNo, fn func(segment.Header) error) (at atoll.BlockNo, stop, err error) {
 	const most = 256
+	count := 32 // Each header may cost a seek, so requests grow only while they are quick.
 	for at = from; at < to; {
-		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-		buf, err := p.node.Index(ctx, seg, at, most)
+		began := time.Now()
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		buf, err := p.node.Index(ctx, seg, at, count)
 		cancel()
+		if time.Since(began) < headersTimeout/8 {
+			count = min(2*count, most)
+		}
 		if err != nil {
 			return at, nil, fmt.Errorf("node %v: %w", p.id, err)
 		}

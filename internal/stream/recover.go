@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -111,6 +112,8 @@ func (r *recovery) fence(ctx context.Context) error {
 	defer wait.Stop()
 	look := time.NewTicker(atoll.FenceWait / 8)
 	defer look.Stop()
+	deadline := time.Now().Add(r.replicaTimeout())
+	silent := func(c recoverCopy) bool { return c.state == copySilent }
 	for {
 		select {
 		case a := <-answers:
@@ -129,7 +132,10 @@ func (r *recovery) fence(ctx context.Context) error {
 		case <-ctx.Done():
 			return fmt.Errorf("recover segment %v: %w: %w", r.core.seg, atoll.ErrTimeout, ctx.Err())
 		}
-		if ok, err := r.core.decide(); ok || err != nil {
+		ok, err := r.core.decide()
+		// A replica that is needed and only slow gets the replica timeout.
+		mayAnswer := time.Now().Before(deadline) && slices.ContainsFunc(r.core.copies[:len(r.core.nodes)], silent)
+		if ok || err != nil && !mayAnswer {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // Times of the work around segments.
 const (
 	catalogTimeout = 3 * time.Second // one try of a catalog transaction
-	sealTimeout    = 2 * time.Second // sealing on a node
+	sealTimeout    = 3 * time.Second // sealing on a node that makes no progress
 )
 
 // catalogJob is something to enter into the medium's record.
@@ -134,9 +134,12 @@ func (w *Writer) create(fx effect) {
 		w.opts.Metrics.rolls.Inc()
 	}
 	w.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout) // the core gives up before
+		ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout)
 		defer cancel()
 		err := refusal(s.nodes[fx.copy].Create(ctx, s.id, w.opts.Epoch, s.size|s.class.bits()), s.class)
+		if err == nil {
+			s.progress[fx.copy].completed(w.opts.Nodes.now())
+		}
 		w.tell(event{kind: evCreated, seg: s.no, copy: fx.copy, err: err})
 	})
 }
@@ -145,7 +148,7 @@ func (w *Writer) create(fx effect) {
 func (w *Writer) sealNodes(fx effect) {
 	s := w.seg(fx.seg)
 	w.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(w.ctx, sealTimeout)
+		ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout)
 		defer cancel()
 		errs := make([]error, len(s.nodes))
 		var all sync.WaitGroup
@@ -153,7 +156,11 @@ func (w *Writer) sealNodes(fx effect) {
 			if fx.mask&(1<<i) != 0 {
 				continue
 			}
-			all.Go(func() { errs[i] = node.Seal(ctx, s.id, w.opts.Epoch, fx.at) })
+			all.Go(func() {
+				ctx, cancel := untilIdle(ctx, sealTimeout, func() time.Duration { return w.opts.Nodes.silence(s.ids[i]) })
+				defer cancel()
+				errs[i] = node.Seal(ctx, s.id, w.opts.Epoch, fx.at)
+			})
 		}
 		all.Wait()
 		ev := event{kind: evNodesSealed, seg: s.no}

@@ -74,8 +74,6 @@ const (
 	reserveShare = 32
 	// tightIdle is how long an unused segment stays open while space is short.
 	tightIdle = time.Second
-	// singleWait is how long an entry waits for a second replica before one will do.
-	singleWait = 1500 * time.Millisecond
 )
 
 // demand is what the core knows of the size that its next segment needs, in blocks.
@@ -83,7 +81,6 @@ type demand struct {
 	entry   int           // entry is the payload size of the entry that has to fit.
 	wanted  atoll.BlockNo // wanted is estimated from recent and waiting writes.
 	freeing bool          // The entry waits, and is Freeing.
-	urgent  bool          // The entry has waited for singleWait.
 }
 
 // demand returns what the next segment is needed for.
@@ -94,7 +91,6 @@ func (c *writerCore) demand() demand {
 	}
 	if c.sent < c.tail {
 		d.entry, d.freeing = c.entry(c.sent).blocks, c.entry(c.sent).freeing
-		d.urgent = c.now-(c.entry(c.sent).deadline-c.cfg.timeout) >= singleWait
 	} else if c.tail > 0 {
 		d.entry = c.entry(c.tail - 1).blocks
 	}
@@ -147,9 +143,6 @@ func (w *Writer) place(ctx context.Context, d demand) (set catalog.Copyset, size
 	for class < last && o.Nodes.lacksSpace(p, class) {
 		class++
 	}
-	if !d.urgent && o.Nodes.needlesslySingle(p, class) {
-		p.MinReplicas = 2
-	}
 	if set, err = o.Nodes.pick(ctx, p, nil, class); err != nil {
 		return set, 0, class, err
 	}
@@ -187,7 +180,7 @@ func (w *Writer) place(ctx context.Context, d demand) (set catalog.Copyset, size
 func (n *Nodes) lacksSpace(p catalog.Policy, class Class) bool {
 	st := n.catalog.State()
 	all := n.health(st, nil, class)
-	lacks := func(h health) bool { return len(h.full) > 0 && len(h.good) < p.Replicas }
+	lacks := func(h health) bool { return len(h.full) > 0 && len(h.good)+len(h.slow) < p.Replicas }
 	return lacks(all) || lacks(all.within(st, p.Class))
 }
 

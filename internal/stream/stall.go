@@ -22,7 +22,7 @@ func (s *stallClock) begin(now time.Duration) {
 	}
 }
 
-// Stalled returns how long entries have been waiting without any acknowledgement, or 0 if none
+// Stalled returns how long entries have been waiting without any progress, or 0 if none
 // waits. A retry of an entry that timed out continues its wait.
 func (w *Writer) Stalled() time.Duration {
 	w.turn.Lock()
@@ -30,7 +30,7 @@ func (w *Writer) Stalled() time.Duration {
 	if w.core.stopped != nil || w.core.head == w.core.tail {
 		return 0
 	}
-	return w.now() - w.stall.since
+	return w.now() - max(w.stall.since, w.core.progress)
 }
 
 // Abort ends the writer without sealing anything, and returns the last segment that it sent a batch

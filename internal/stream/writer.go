@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt"
+	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/segment"
 	"github.com/atollstore/atoll/internal/wire"
 )
@@ -58,6 +59,9 @@ type WriterOptions struct {
 	// Replicas returns the number of copies if that may change while the writer is open.
 	// Nil: that of Policy.
 	Replicas func() int
+	// MinReplicas returns the number of replicas below which entries wait, for up to MaxReplicaWait. It must be
+	// fast. With nil or 0, entries get at least DefaultMin replicas, and time out without those.
+	MinReplicas func() int
 	// DiskClass returns the disk class if that may change while the writer is open. Nil: that of Policy.
 	DiskClass func() string
 	// Cipher tells how a segment that the Registry has entered is encrypted. It must be
@@ -68,8 +72,8 @@ type WriterOptions struct {
 	// Patient reports whether entries wait beyond Timeout, up to MaxOutage, while the
 	// lease is in doubt. Nil: never.
 	Patient func() bool
-	// Timeout is how long an entry may take before it fails with
-	// ErrUnavailable; 0 means atoll.RequestTimeout.
+	// Timeout is how long an entry may wait without progress before it fails with ErrUnavailable; 0 means
+	// atoll.RequestTimeout. It grows by what the replica timeout exceeds its default.
 	Timeout time.Duration
 	// Idle is how long an unused segment stays open; 0 means 30 s, negative
 	// for ever.
@@ -148,7 +152,9 @@ type writerSeg struct {
 	nodes []wire.Node
 	sum   uint32 // of the last batch header
 
-	cipher crypt.Segment
+	cipher   crypt.Segment
+	progress []*progress
+	windows  []*qos.Window
 }
 
 // DefaultMin returns the least number of healthy nodes with which a policy lets
@@ -194,9 +200,8 @@ func OpenWriter(o WriterOptions) (*Writer, error) {
 	w.timer.Stop()
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.core = newWriterCore(coreConfig{
-		timeout: o.Timeout, idle: max(o.Idle, 0),
-		soft: 50 * time.Millisecond, hard: 250 * time.Millisecond, silent: time.Second,
-		segment: atoll.BlockNo(o.Policy.Segment), copies: o.Policy.Replicas, retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 32, bugs: activeBugs(),
+		nodes: writerView{w}, idle: max(o.Idle, 0), hard: 250 * time.Millisecond, silent: time.Second,
+		segment: atoll.BlockNo(o.Policy.Segment), retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 32, bugs: activeBugs(),
 	})
 	w.core.share = newFairShare(w)
 	w.wg.Go(w.runCatalog)
@@ -382,7 +387,22 @@ func (w *Writer) policy() catalog.Policy {
 			p.Replicas, p.MinReplicas = n, 0
 		}
 	}
+	if n := w.minReplicas(p.Replicas); n > 0 {
+		p.MinReplicas = n
+	}
 	return p
+}
+
+// configure gives the core the settings that may change while the writer is open.
+func (w *Writer) configure() {
+	cfg := &w.core.cfg
+	cfg.copies = w.opts.Policy.Replicas
+	if w.opts.Replicas != nil {
+		cfg.copies = w.opts.Replicas()
+	}
+	cfg.minCopies = w.minReplicas(cfg.copies)
+	cfg.stall = w.opts.Nodes.replicaTimeout()
+	cfg.timeout = w.opts.Timeout + max(cfg.stall-DefaultReplicaTimeout, 0)
 }
 
 func (w *Writer) now() time.Duration { return time.Since(w.start) }
@@ -486,7 +506,9 @@ func (w *Writer) lease() error {
 func (w *Writer) apply(ev event, e *Entry, more <-chan *Entry) {
 	lease := w.lease()
 	ev.now, ev.valid = w.now(), lease == nil
+	w.configure()
 	w.excuseOutage(ev)
+	w.excuseShortfall(ev.now)
 	if isFenced(lease) {
 		w.core.apply(event{kind: evLost, now: ev.now})
 	}
@@ -508,9 +530,6 @@ func (w *Writer) apply(ev event, e *Entry, more <-chan *Entry) {
 		break
 	}
 	w.register(&ev)
-	if ev.kind == evTick {
-		w.core.cfg.copies = w.policy().Replicas
-	}
 	if ev.kind == evTick && w.core.short() && ev.now-w.looked > time.Second {
 		w.looked = ev.now
 		ev.whole = w.opts.Nodes.Whole(w.policy())
@@ -533,7 +552,7 @@ func (w *Writer) apply(ev event, e *Entry, more <-chan *Entry) {
 const lookEvery = 2 * time.Second
 
 // moveOn rolls, or gives up the next segment, when a member of its copyset is being replaced,
-// which waits until no segment of it is unsealed.
+// which waits until no segment of it is unsealed. It does the same when a member holds its writes back.
 func (w *Writer) moveOn(ev event) {
 	if ev.now-w.asked < lookEvery/2 || w.core.cur == nil || w.core.rolling == w.core.cur {
 		return
@@ -541,10 +560,12 @@ func (w *Writer) moveOn(ev event) {
 	w.asked = ev.now
 	w.adjustIdle()
 	st := w.opts.Nodes.State()
-	if next := w.core.next; next != nil && next.state != segRegistering && len(st.CopysetOf(next.id).Moves) > 0 {
+	busy := w.core.head < w.core.tail || ev.now-w.core.lastUse < lookEvery/2
+	leave := func(s *coreSeg) bool { return len(st.CopysetOf(s.id).Moves) > 0 || busy && writerView{w}.holdsBack(s) }
+	if next := w.core.next; next != nil && next.state != segRegistering && leave(next) {
 		w.core.apply(event{kind: evDropNext, now: ev.now, valid: ev.valid})
 	}
-	if len(st.CopysetOf(w.core.cur.id).Moves) > 0 {
+	if leave(w.core.cur) {
 		w.core.apply(event{kind: evRoll, now: ev.now, valid: ev.valid})
 	}
 }
@@ -569,6 +590,8 @@ func (w *Writer) register(ev *event) {
 	s := &writerSeg{no: ev.seg, id: ev.id, ids: ev.nodes, size: ev.size, class: ev.class, nodes: make([]wire.Node, len(ev.nodes))}
 	for i, id := range ev.nodes {
 		s.nodes[i] = w.opts.Nodes.conn(id)
+		s.progress = append(s.progress, w.opts.Nodes.progressOf(id))
+		s.windows = append(s.windows, w.opts.Nodes.windowOf(id))
 	}
 	if w.opts.Cipher != nil {
 		s.cipher = w.opts.Cipher(s.id)
@@ -631,6 +654,7 @@ func (w *Writer) do(fx effect) {
 		w.send(fx)
 	case fxAck:
 		w.stall = stallClock{since: w.core.now}
+		w.opts.Nodes.acknowledged.Store(int64(w.core.share.now()))
 		w.ack(fx)
 	case fxFail:
 		if errors.Is(fx.err, atoll.ErrUnavailable) {

@@ -142,7 +142,7 @@ func TestStall(t *testing.T) {
 func TestAllSlow(t *testing.T) {
 	for _, step := range []time.Duration{300 * time.Millisecond, 600 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newFakeCluster(t, 3)
+			c := newFakeCluster(t, 4)
 			var slow atomic.Int64
 			slow.Store(int64(step))
 			for id, n := range c.nodes {
@@ -153,6 +153,7 @@ func TestAllSlow(t *testing.T) {
 				mustAppend(t, w, key, 1)
 			}
 			slow.Store(0)
+			time.Sleep(maxSuspicion)
 			members, _ := c.view.Members(mustAppend(t, w, 20, 1).Seg())
 			c.nodes[members[0]].pause()
 			began := time.Now()

@@ -1,0 +1,61 @@
+package qos
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+const testBatch = 512
+
+// fill sends batches until the sender has to wait, and returns the blocks that it has in flight then.
+func fill(s *Sender) (inFlight int) {
+	for inFlight < 2*maxPeerWindow && s.Ask(inFlight, testBatch) {
+		inFlight += testBatch
+	}
+	s.Report(inFlight, true)
+	return inFlight
+}
+
+func TestWindowsGiveTurnsByPeer(t *testing.T) {
+	var ws Windows
+	var woken []string
+	sender := func(name string, peers ...*Window) *Sender {
+		s := ws.NewSender(func() { woken = append(woken, name) })
+		s.SetPeers(peers)
+		return s
+	}
+	a, b := ws.Of("a"), ws.Of("b")
+	atA, both, atB := sender("a", a), sender("both", a, b), sender("b", b)
+	if got := []int{fill(atA), fill(both), fill(atB)}; !slices.Equal(got, []int{firstPeerWindow, 0, firstPeerWindow}) {
+		t.Fatalf("in flight: %v", got)
+	}
+	if !sender("small", a, b).Ask(0, 1) {
+		t.Error("a small write waits")
+	}
+	atA.Report(firstPeerWindow-2*testBatch, true)
+	if !slices.Equal(woken, []string{"a", "both"}) {
+		t.Errorf("turns went to %v", woken)
+	}
+	for _, s := range []*Sender{atA, both, atB} {
+		s.Report(0, false)
+	}
+	if a.used != 0 || b.used != 0 || len(ws.waiting) != 0 {
+		t.Errorf("%d and %d blocks, and %d senders, are left", a.used, b.used, len(ws.waiting))
+	}
+}
+
+func TestWindowFollowsItsPeer(t *testing.T) {
+	var ws Windows
+	s := ws.NewSender(func() {})
+	s.SetPeers([]*Window{ws.Of("a")})
+	for took, want := range map[time.Duration]int{time.Millisecond: maxPeerWindow, time.Second: minPeerWindow} {
+		for range 100 {
+			fill(s)
+			ws.Of("a").Answered(testBatch, took)
+		}
+		if got := fill(s); got != want {
+			t.Errorf("%d blocks are in flight to a peer that takes %v, want %d", got, took, want)
+		}
+	}
+}
