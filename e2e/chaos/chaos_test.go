@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -84,7 +85,7 @@ var errNotYet = errors.New("not yet")
 // served waits until an operation that began after the last Await has succeeded.
 func (d *drill) served(t *testing.T, limit time.Duration, what string) time.Duration {
 	t.Helper()
-	_, err := Eventually(t.Context(), limit, "clients are served", func(context.Context) error {
+	_, err := rig.Eventually(t.Context(), limit, "clients are served", func(context.Context) error {
 		if _, ok := d.r.Served(); !ok {
 			return errNotYet
 		}
@@ -212,7 +213,7 @@ func (d *drill) verify(t *testing.T) {
 	t.Helper()
 	begun := time.Now()
 	var written int
-	_, err := Eventually(t.Context(), healLimit, "everything can be read", func(ctx context.Context) (err error) {
+	_, err := rig.Eventually(t.Context(), healLimit, "everything can be read", func(ctx context.Context) (err error) {
 		s, err := d.Owner(ctx, volume)
 		if err != nil {
 			s = d.n.any(d.Servers)
@@ -290,7 +291,7 @@ func TestChaos(t *testing.T) {
 		if slices.Contains([]string{"small media", "flip bits", "lose quorum", "hover at the brim"}, s.fault) && !long { // the slowest
 			continue
 		}
-		if s.fault == "hover at the brim" && d.World.onDisk { // the servers have no disks of their own to fill
+		if s.fault == "hover at the brim" && d.World.OnDisk { // the servers have no disks of their own to fill
 			continue
 		}
 		if !t.Run(s.fault, func(t *testing.T) { d.run(t, !s.outage, s.broken, s.fault) }) {
@@ -306,11 +307,11 @@ func (d *drill) fio(t *testing.T) {
 	gateway := d.n.any(d.Servers)
 	_, err := gateway.Atoll(t.Context(), "volume", "create", "disk2", "64M", "--redundancy", coded)
 	must(t, err)
-	uri := "nbd+unix:///disk2?socket=" + filepath.Join(gateway.dir, "d", "nbd.sock") // fio knows no certificates
+	uri := "nbd+unix:///disk2?socket=" + filepath.Join(gateway.Data, "nbd.sock") // fio knows no certificates
 	args := []string{"--name=verify", "--ioengine=nbd", "--uri=" + uri, "--size=64M", "--bs=16k", "--rw=randwrite",
 		"--iodepth=8", "--rate_iops=700", "--fsync=64", "--verify=crc32c", "--verify_fatal=1", "--verify_state_save=0"}
 	done := make(chan error, 1)
-	go func() { done <- gateway.run("", "fio", args...) }()
+	go func() { done <- gateway.Run("", "fio", args...) }()
 	must(t, retry.Sleep(t.Context(), 2*time.Second))
 	victim := d.n.any(d.Others(gateway))
 	victim.Kill()

@@ -68,7 +68,7 @@ func ClockOverlay(dir string) (string, error) {
 	return path, errors.Join(err, failed, os.WriteFile(path, list, 0o600))
 }
 
-func (s *Server) clockFile() string { return filepath.Join(s.dir, "clock") }
+func (s *Server) clockFile() string { return filepath.Join(s.Dir, "clock") }
 
 // SetClock makes a server's time of day wrong by whole seconds, at once and across restarts.
 func (s *Server) SetClock(by time.Duration) error {
@@ -93,7 +93,7 @@ func (n *Nemesis) moveClocks(context.Context) (string, func(context.Context) err
 		if i == 0 && n.rng.IntN(2) == 0 {
 			started = s
 			s.Kill()
-			_, failed := s.spawn()
+			_, failed := s.Spawn()
 			what[0], err = what[0]+" from its start", errors.Join(err, failed)
 		}
 	}

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/crypt"
@@ -19,13 +21,22 @@ import (
 
 // Cluster is some servers, and the host of their clients.
 type Cluster struct {
-	World   *World
+	World   *rig.World
 	Servers []*Server
-	Clients *Host
+	Clients *rig.Host
 	keys    *keys
 	keyFile string // of encryption at rest, if it is on
 	log     *slog.Logger
 }
+
+// Server is a server of the cluster.
+type Server struct {
+	*rig.Server
+	Controller bool
+	Disk       string // Disk is the directory of its storage node.
+}
+
+const nbdPort = "10809"
 
 // Options say how large a cluster is.
 type Options struct {
@@ -35,15 +46,15 @@ type Options struct {
 }
 
 // NewCluster makes hosts and servers and joins them to one cluster.
-func NewCluster(ctx context.Context, w *World, o Options) (*Cluster, error) {
+func NewCluster(ctx context.Context, w *rig.World, o Options) (*Cluster, error) {
 	c := &Cluster{World: w, log: o.Log}
 	var err error
-	if c.keys, err = newKeys(w.path("keys")); err != nil {
+	if c.keys, err = newKeys(w.Path("keys")); err != nil {
 		return nil, err
 	}
 	if os.Getenv("CHAOS_ENCRYPTED") != "" {
 		line, _ := crypt.GenerateKey()
-		c.keyFile = w.path("cluster.key")
+		c.keyFile = w.Path("cluster.key")
 		if err := os.WriteFile(c.keyFile, []byte(line), 0o600); err != nil {
 			return nil, err
 		}
@@ -59,90 +70,48 @@ func NewCluster(ctx context.Context, w *World, o Options) (*Cluster, error) {
 
 // join makes a host and starts a server on it.
 func (c *Cluster) join(ctx context.Context, name string, controller bool) error {
-	h, err := c.World.AddHost(name)
+	process, err := c.World.AddServer(name)
 	if err != nil {
 		return err
 	}
-	s := &Server{Host: h, Controller: controller, dir: c.World.path(name)}
-	s.Disk = filepath.Join(s.dir, "disk")
-	if err := errors.Join(os.MkdirAll(s.dir, 0o700), s.SetClock(0)); err != nil {
+	s := &Server{Server: process, Controller: controller, Disk: filepath.Join(process.Dir, "disk")}
+	s.Env = []string{
+		clockEnv + "=" + s.clockFile(),
+		"ATOLL_FOLLOW_AFTER=" + cmp.Or(os.Getenv("CHAOS_FOLLOW_AFTER"), "0"), // Most tests choose the primaries.
+		"ATOLL_TEST_FAULTS=1",
+	}
+	if err := errors.Join(s.SetClock(0), s.addHardware()); err != nil {
 		return fmt.Errorf("make server %s: %w", name, err)
 	}
-	if !c.World.onDisk {
-		if err := mountDisk(s.Disk); err != nil {
-			return fmt.Errorf("make server %s: %w", name, err)
-		}
-	}
-	logs := s.dir
-	if dir := os.Getenv("CHAOS_LOGS"); dir != "" {
-		logs = dir
-	}
-	f, err := os.Create(filepath.Join(logs, name+".log"))
-	if err != nil {
-		return fmt.Errorf("make server %s: %w", name, err)
-	}
-	s.log = &logFile{f: f}
 	roles := "node,gateway"
 	if controller {
 		roles = "controller,node,gateway"
 	}
-	s.args = []string{"server", "--data", filepath.Join(s.dir, "d"), "--disk", s.Disk, "--roles", roles, "--host", name,
-		"--listen", s.API(), "--nbd", h.Addr + ":" + nbdPort, "--spare", "0", "--memory", "256M", "--log-level", logLevel()}
-	s.args = append(s.args, c.keys.serverFlags()...)
+	s.Args = []string{"--disk", s.Disk, "--roles", roles, "--nbd", s.Addr + ":" + nbdPort, "--spare", "0", "--memory", "256M"}
+	s.Args = append(s.Args, c.keys.serverFlags()...)
 	if servesS3(ctx, c.World.Program) {
-		s.args = append(s.args, "--s3", s3Addr)
+		s.Args = append(s.Args, "--s3", s3Addr)
 	}
 	if c.keyFile != "" {
-		s.args = append(s.args, "--key-file", c.keyFile)
-	}
-	if len(c.Servers) > 0 {
-		first := c.Servers[0]
-		token, err := first.Atoll(ctx, "token", "create", "-q")
-		if err != nil {
-			return err
-		}
-		s.joining = []string{"--join", first.API(), "--token", strings.TrimSpace(token)}
+		s.Args = append(s.Args, "--key-file", c.keyFile)
 	}
 	begun := time.Now()
-	if err := s.Start(ctx); err != nil {
+	if len(c.Servers) == 0 {
+		err = s.Start(ctx)
+	} else {
+		err = s.Join(ctx, c.Servers[0].Server)
+	}
+	if err != nil {
 		return err
 	}
-	s.joining = nil
 	c.Servers = append(c.Servers, s)
 	c.log.Info("server joined", "server", name, "controller", controller, "took", time.Since(begun))
 	return nil
 }
 
-// askTime is how long a server may take to answer a question. One that is cut
-// off does not.
-const askTime = 10 * time.Second
-
-// call runs fn with a client of the server's API. That is much cheaper than a command.
-func (s *Server) call(ctx context.Context, fn func(context.Context, *api.Client) error) error {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
-	defer cancel()
-	c, err := api.NewClient(s.socket(), api.Credential{}, nil)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	return fn(ctx, c)
-}
-
-// healthy fails unless the server's status is HEALTHY.
-func (s *Server) healthy(ctx context.Context) error {
-	return s.call(ctx, func(ctx context.Context, c *api.Client) error {
-		status, err := c.Cluster.GetStatus(ctx, &atollv1.GetStatusRequest{})
-		if err == nil && status.Health != "healthy" {
-			err = fmt.Errorf("server %s says %s: %s", s.Name, status.Health, strings.Join(status.Reasons, "; "))
-		}
-		return err
-	})
-}
-
 // Nodes lists the storage nodes as server s sees them.
 func (c *Cluster) Nodes(ctx context.Context, s *Server) (nodes []*atollv1.Node, err error) {
-	err = s.call(ctx, func(ctx context.Context, client *api.Client) error {
+	err = s.Call(ctx, func(ctx context.Context, client *api.Client) error {
 		list, err := client.Cluster.ListNodes(ctx, &atollv1.ListNodesRequest{})
 		if err == nil {
 			nodes = list.Nodes
@@ -162,7 +131,7 @@ type Volume struct {
 
 // Volume asks server s about a volume.
 func (c *Cluster) Volume(ctx context.Context, s *Server, name string) (v Volume, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, rig.AskTime)
 	defer cancel()
 	return v, s.Ask(ctx, &v, "volume", "info", name)
 }
@@ -213,8 +182,8 @@ next:
 }
 
 // Hosts are the hosts of servers.
-func Hosts(servers ...*Server) []*Host {
-	out := make([]*Host, len(servers))
+func Hosts(servers ...*Server) []*rig.Host {
+	out := make([]*rig.Host, len(servers))
 	for i, s := range servers {
 		out[i] = s.Host
 	}
@@ -226,31 +195,10 @@ func (c *Cluster) URI(s *Server, volume string) string {
 	return fmt.Sprintf("nbds://%s:%s/%s", s.Addr, nbdPort, volume)
 }
 
-// Eventually repeats ok until it returns nil, and returns how long that took or
-// the last error.
-func Eventually(ctx context.Context, within time.Duration, what string, ok func(context.Context) error) (time.Duration, error) {
-	begun := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	var last error
-	for {
-		err := ok(ctx)
-		if err == nil {
-			return time.Since(begun), nil
-		}
-		if last == nil || ctx.Err() == nil {
-			last = err
-		}
-		if retry.Sleep(ctx, 100*time.Millisecond) != nil {
-			return time.Since(begun), fmt.Errorf("not within %v: %s: %w", within, what, last)
-		}
-	}
-}
-
 // Healthy waits until every server sees every node up and the cluster whole.
 func (c *Cluster) Healthy(ctx context.Context, within time.Duration) (time.Duration, error) {
 	logged := time.Now()
-	return Eventually(ctx, within, "health green at every server", func(ctx context.Context) (err error) {
+	return rig.Eventually(ctx, within, "health green at every server", func(ctx context.Context) (err error) {
 		defer func() {
 			if err != nil && time.Since(logged) > 10*time.Second {
 				logged = time.Now()
@@ -268,7 +216,7 @@ func (c *Cluster) Healthy(ctx context.Context, within time.Duration) (time.Durat
 					up++
 				}
 			}
-			if err := s.healthy(ctx); err != nil {
+			if err := s.Healthy(ctx); err != nil {
 				return err
 			}
 			if up != len(c.Servers) {
@@ -281,7 +229,7 @@ func (c *Cluster) Healthy(ctx context.Context, within time.Duration) (time.Durat
 
 // Whole waits until no segment of the volumes lacks a copy.
 func (c *Cluster) Whole(ctx context.Context, within time.Duration, volumes ...string) (time.Duration, error) {
-	return Eventually(ctx, within, "every segment has all its copies", func(ctx context.Context) error {
+	return rig.Eventually(ctx, within, "every segment has all its copies", func(ctx context.Context) error {
 		for _, name := range volumes {
 			v, err := c.Volume(ctx, c.Servers[0], name)
 			if err != nil {
@@ -301,7 +249,7 @@ func (c *Cluster) Check(ctx context.Context, s *Server) error {
 	begun := time.Now()
 	for {
 		text, err := s.Atoll(ctx, "check", "--read")
-		var exit *Exit
+		var exit *rig.Exit
 		if err == nil {
 			c.log.Info("checked", "by", s.Name, "says", strings.Join(strings.Fields(text), " "))
 			return nil
@@ -333,12 +281,4 @@ func (c *Cluster) Logs(w io.Writer, lines int) {
 	for _, s := range c.Servers {
 		fmt.Fprintf(w, "── log of server %s\n%s\n", s.Name, s.Tail(lines))
 	}
-}
-
-// logLevel is what the servers log.
-func logLevel() string {
-	if l := os.Getenv("CHAOS_LOG_LEVEL"); l != "" {
-		return l
-	}
-	return "info"
 }

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/retry"
@@ -55,7 +56,7 @@ func TestDevices(t *testing.T) {
 	d := &deviceDrill{Cluster: newCluster(t, 4, 3), t: t, volumes: []string{"ext4", "xfs", plainVolume}}
 	d.plainAt = d.Servers[3]
 	for _, s := range d.Others(d.plainAt) { // These servers use the cluster's own certificates, and access keys.
-		s.args = s.args[:slices.Index(s.args, d.keys.serverFlags()[0])]
+		s.Args = s.Args[:slices.Index(s.Args, d.keys.serverFlags()[0])]
 		must(t, s.Stop())
 		d.start(s)
 	}
@@ -65,7 +66,7 @@ func TestDevices(t *testing.T) {
 	}
 	for _, kind := range d.volumes[:2] {
 		t.Cleanup(func() { _, _ = d.remote("volume", "detach", kind, "--force") }) // A device remains only after a failure.
-		d.mustRemote("volume", "attach", kind, "--mkfs", kind, "--mount", d.World.path(kind))
+		d.mustRemote("volume", "attach", kind, "--mkfs", kind, "--mount", d.World.Path(kind))
 	}
 
 	ctx, stop := context.WithCancel(t.Context())
@@ -100,16 +101,16 @@ func TestDevices(t *testing.T) {
 // start starts a server and removes its NBD socket, which another machine would not see.
 func (d *deviceDrill) start(s *Server) {
 	must(d.t, s.Start(d.t.Context()))
-	must(d.t, os.Remove(filepath.Join(s.dir, "d", "nbd.sock")))
+	must(d.t, os.Remove(filepath.Join(s.Data, "nbd.sock")))
 }
 
 // remote runs a command on the clients' host, against the first server.
 func (d *deviceDrill) remote(args ...string) (string, error) {
 	s := d.Servers[0]
-	cmd := exec.Command(d.World.Program, append(args, "--server", "https://"+s.API(), "--token-file", filepath.Join(s.dir, "d", "credential"))...)
+	cmd := exec.Command(d.World.Program, append(args, "--server", "https://"+s.API(), "--token-file", filepath.Join(s.Data, "credential"))...)
 	var out, errOut strings.Builder
-	cmd.Env, cmd.Stdout, cmd.Stderr = s.environ("ATOLL_RUNTIME_DIR="+d.World.path("clients")), &out, &errOut
-	err := d.Clients.within(cmd.Start)
+	cmd.Env, cmd.Stdout, cmd.Stderr = s.Environ("ATOLL_RUNTIME_DIR="+d.World.Path("clients")), &out, &errOut
+	err := d.Clients.Within(cmd.Start)
 	if err == nil {
 		err = cmd.Wait()
 	}
@@ -132,11 +133,11 @@ const fioFiles = 8
 // fio makes pass n over a file and reads it back past the page cache. Every other pass never
 // syncs, so only a replay keeps its writes. The pattern tells the passes apart.
 func (d *deviceDrill) fio(kind string, n int64, verifyOnly bool) error {
-	path := d.World.path(kind, "file"+strconv.FormatInt(n%fioFiles, 10))
+	path := d.World.Path(kind, "file"+strconv.FormatInt(n%fioFiles, 10))
 	args := []string{"--name=pass", "--filename=" + path, "--size=4M", "--bs=16k", "--rw=randwrite", "--direct=1", "--ioengine=libaio",
 		"--iodepth=4", "--verify=pattern", fmt.Sprintf("--verify_pattern=0x1%07x%%o", n), "--verify_fatal=1", "--verify_state_save=0"}
 	if verifyOnly {
-		return d.Clients.run("", "fio", append(args, "--verify_only")...)
+		return d.Clients.Run("", "fio", append(args, "--verify_only")...)
 	}
 	if n%2 == 1 { // A new file gives the journal work.
 		if err := os.RemoveAll(path); err != nil {
@@ -144,7 +145,7 @@ func (d *deviceDrill) fio(kind string, n int64, verifyOnly bool) error {
 		}
 		args = append(args, "--fsync=32")
 	}
-	return d.Clients.run("", "fio", append(args, "--rate_iops=,300")...)
+	return d.Clients.Run("", "fio", append(args, "--rate_iops=,300")...)
 }
 
 // plainClient returns the steps of a client that never reconnects. Each checks a block and overwrites it.
@@ -216,7 +217,7 @@ func (d *deviceDrill) heal() {
 
 // direct reads or writes a block of a file system past the page cache, without a sync.
 func (d *deviceDrill) direct(kind string, call func(*os.File, []byte, int64) (int, error), block []byte) {
-	f, err := os.OpenFile(d.World.path(kind, "marker"), os.O_RDWR|os.O_CREATE|syscall.O_DIRECT, 0o600)
+	f, err := os.OpenFile(d.World.Path(kind, "marker"), os.O_RDWR|os.O_CREATE|syscall.O_DIRECT, 0o600)
 	must(d.t, err)
 	_, err = call(f, block, 0)
 	must(d.t, errors.Join(err, f.Close()))
@@ -241,7 +242,7 @@ func (d *deviceDrill) through(what string, fault func()) {
 	}
 	for i, steps := range d.steps {
 		goal := steps.Load() + 2
-		_, err := Eventually(d.t.Context(), servedLimit, d.volumes[i]+" goes on after "+what, func(context.Context) error {
+		_, err := rig.Eventually(d.t.Context(), servedLimit, d.volumes[i]+" goes on after "+what, func(context.Context) error {
 			if steps.Load() < goal && !d.t.Failed() {
 				return errNotYet
 			}
@@ -257,16 +258,16 @@ func (d *deviceDrill) through(what string, fault func()) {
 
 // checkFileSystem verifies that a file system is clean after some passes of fio, and holds their data.
 func (d *deviceDrill) checkFileSystem(kind string, passes int64) {
-	log, err := os.ReadFile(d.World.path("clients", "attach", kind+".log"))
+	log, err := os.ReadFile(d.World.Path("clients", "attach", kind+".log"))
 	must(d.t, err)
 	restored := strings.Count(string(log), "connection restored")
 	d.t.Logf("%s: %d passes, %d reconnections, %d with a replay", kind, passes, restored, restored-strings.Count(string(log), "replayed=0"))
 	d.mustRemote("volume", "detach", kind)
 	device := d.mustRemote("volume", "attach", kind)
 	check := map[string][]string{"ext4": {"e2fsck", "-fn", device}, "xfs": {"xfs_repair", "-n", device}}[kind]
-	must(d.t, d.Clients.run("", check[0], check[1:]...))
+	must(d.t, d.Clients.Run("", check[0], check[1:]...))
 	d.mustRemote("volume", "detach", kind)
-	d.mustRemote("volume", "attach", kind, "--mount", d.World.path(kind))
+	d.mustRemote("volume", "attach", kind, "--mount", d.World.Path(kind))
 	for n := max(passes-fioFiles, 0); n < passes; n++ {
 		must(d.t, d.fio(kind, n, true))
 	}

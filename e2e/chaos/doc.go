@@ -19,9 +19,5 @@
 // Gray faults (gray.go, vanish.go) leave every server running. They are judged by
 // the registers (registers.go), which have a reader and a writer at every server.
 //
-// Everything happens inside namespaces of processes, mounts and network that
-// each test enters first (world.go). When their first process ends, however it
-// ends, the kernel ends all others in them and takes mounts, links and files on
-// tmpfs along: nothing can be left behind, and two runs cannot meet. No address
-// outside is reachable from there.
+// Hosts, links, disks and processes come from e2e/rig, which leaves nothing behind.
 package chaos

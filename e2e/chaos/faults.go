@@ -59,7 +59,7 @@ func (c *Cluster) EtcdLeader(ctx context.Context) (*Server, error) {
 	return nil, errors.Join(fmt.Errorf("find the leader of etcd: %w", errNoTarget), errors.Join(errs...))
 }
 
-func (s *Server) etcdSocket() string { return filepath.Join(s.dir, "d", "run", "etcd.sock") }
+func (s *Server) etcdSocket() string { return filepath.Join(s.Data, "run", "etcd.sock") }
 
 // leads asks the server's etcd member whether it leads, through its socket.
 func (s *Server) leads(ctx context.Context) (bool, error) {

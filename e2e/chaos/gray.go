@@ -58,9 +58,9 @@ func (c *Cluster) controllers(except ...*Server) []*Server {
 func (n *Nemesis) dropAtPrimary(what string, matches ...string) (string, undo, error) {
 	primary := n.Registers.primary
 	n.serving = n.c.Others(primary)
-	errs := []error{primary.drop(Hosts(n.serving...), matches...)}
+	errs := []error{primary.Drop(Hosts(n.serving...), matches...)}
 	for _, s := range n.serving {
-		errs = append(errs, s.drop(Hosts(primary), matches...))
+		errs = append(errs, s.Drop(Hosts(primary), matches...))
 	}
 	return primary.Name + " loses " + what, n.heal, errors.Join(errs...)
 }
@@ -126,7 +126,7 @@ func (n *Nemesis) cutFromLeader(ctx context.Context) (string, undo, error) {
 		return "", nil, err
 	}
 	n.serving = n.c.Servers
-	err = errors.Join(leader.drop(Hosts(follower), onPort(etcdPort)...), follower.drop(Hosts(leader), onPort(etcdPort)...))
+	err = errors.Join(leader.Drop(Hosts(follower), onPort(etcdPort)...), follower.Drop(Hosts(leader), onPort(etcdPort)...))
 	return "etcd at " + follower.Name + " cut off from its leader " + leader.Name, n.heal, err
 }
 
@@ -171,7 +171,7 @@ func (n *Nemesis) revokeLease(ctx context.Context) (string, undo, error) {
 	if i < 0 {
 		return "", nil, fmt.Errorf("find the session of %s: %w", primary.Name, errors.Join(errNoTarget, err))
 	}
-	if err := primary.drop(Hosts(n.c.Others(primary)...), onPort(etcdPort)...); err != nil {
+	if err := primary.Drop(Hosts(n.c.Others(primary)...), onPort(etcdPort)...); err != nil {
 		return "", nil, err
 	}
 	if err := store.Revoke(ctx, processes[i].Lease); err != nil { // An election, or an expiry, came between.

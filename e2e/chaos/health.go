@@ -27,7 +27,7 @@ type healthWatch struct {
 func (h *healthWatch) run(ctx context.Context) {
 	h.observe(time.Now(), false)
 	for i := 0; retry.Sleep(ctx, time.Second) == nil; i++ {
-		err := h.servers[i%len(h.servers)].healthy(ctx)
+		err := h.servers[i%len(h.servers)].Healthy(ctx)
 		h.observe(time.Now(), err == nil)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
@@ -148,7 +149,7 @@ func (l *Load) Unserved(since time.Time) error {
 // took and who was last.
 func (l *Load) Recovered(ctx context.Context, within time.Duration) (took time.Duration, last, err error) {
 	since := time.Now()
-	took, err = Eventually(ctx, within, "every client is served", func(context.Context) error {
+	took, err = rig.Eventually(ctx, within, "every client is served", func(context.Context) error {
 		err := l.Unserved(since)
 		if err != nil {
 			last = err
@@ -163,7 +164,7 @@ func (l *Load) Recovered(ctx context.Context, within time.Duration) (took time.D
 func (l *Load) Verify(ctx context.Context, within time.Duration) error {
 	var errs []error
 	for _, r := range l.runners {
-		_, err := Eventually(ctx, within, "everything can be read", func(ctx context.Context) error {
+		_, err := rig.Eventually(ctx, within, "everything can be read", func(ctx context.Context) error {
 			if err := r.call(ctx, r.work.verify); !errors.Is(err, errWrong) {
 				return err
 			}

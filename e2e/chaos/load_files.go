@@ -48,7 +48,7 @@ func (l *Load) addFiles(ctx context.Context, seed uint64) error {
 	return nil
 }
 
-func (s *Server) mountPoint() string { return filepath.Join(s.dir, "mnt") }
+func (s *Server) mountPoint() string { return filepath.Join(s.Dir, "mnt") }
 
 // program runs a command and returns its output. Mounts are used only by child
 // processes: a descriptor of this process on the mount of a stopped server would

@@ -31,7 +31,7 @@ func servesS3(ctx context.Context, program string) bool {
 // addObjects gives one bucket clients at two servers. Each reads its objects back at the other's server.
 func (l *Load) addObjects(ctx context.Context, _ uint64) error {
 	first := l.c.Servers[0]
-	if !slices.Contains(first.args, "--s3") {
+	if !slices.Contains(first.Args, "--s3") {
 		return nil
 	}
 	if _, err := first.Atoll(ctx, "s3", "bucket", "create", bucket); err != nil {

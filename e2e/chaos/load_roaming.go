@@ -66,7 +66,7 @@ func (r *roamer) step(ctx context.Context) error {
 // isPrimary reports whether the server is known to have a medium open.
 func (s *Server) isPrimary(ctx context.Context, medium string) bool {
 	var v *atollv1.Volume
-	err := s.call(ctx, func(ctx context.Context, c *api.Client) (err error) {
+	err := s.Call(ctx, func(ctx context.Context, c *api.Client) (err error) {
 		v, err = c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: medium})
 		return err
 	})

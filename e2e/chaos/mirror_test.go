@@ -16,6 +16,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -31,7 +32,7 @@ const (
 var mirrorMedia = []string{"first", database, "second"}
 
 // newSite makes a cluster of three controllers in a world that has others.
-func newSite(t *testing.T, w *World, name string) *Cluster {
+func newSite(t *testing.T, w *rig.World, name string) *Cluster {
 	t.Helper()
 	c := &Cluster{World: w, log: testLog(t)}
 	t.Cleanup(func() {
@@ -42,7 +43,7 @@ func newSite(t *testing.T, w *World, name string) *Cluster {
 		}
 	})
 	var err error
-	c.keys, err = newKeys(w.path(name + "-keys"))
+	c.keys, err = newKeys(w.Path(name + "-keys"))
 	must(t, err)
 	for i := range 3 {
 		must(t, c.join(t.Context(), fmt.Sprint(name, i+1), true))
@@ -58,7 +59,7 @@ func newSite(t *testing.T, w *World, name string) *Cluster {
 func insist(t *testing.T, c *Cluster, args ...string) (out string) {
 	t.Helper()
 	tries := 0
-	_, err := Eventually(t.Context(), healLimit, strings.Join(args, " "), func(ctx context.Context) (err error) {
+	_, err := rig.Eventually(t.Context(), healLimit, strings.Join(args, " "), func(ctx context.Context) (err error) {
 		tries++
 		if out, err = c.Servers[tries%len(c.Servers)].Atoll(ctx, args...); err != nil && tries%20 == 1 {
 			t.Log(err)
@@ -72,12 +73,14 @@ func insist(t *testing.T, c *Cluster, args ...string) (out string) {
 // addRemote makes other a remote of c.
 func addRemote(t *testing.T, c, other *Cluster, name string) {
 	t.Helper()
-	login, ca := c.World.path(name+".login"), c.World.path(name+".ca")
+	login, ca := c.World.Path(name+".login"), c.World.Path(name+".ca")
 	must(t, os.WriteFile(login, []byte("peer:a password\n"), 0o600))
 	must(t, os.WriteFile(ca, []byte(insist(t, other, "certificate", "authority")), 0o600))
-	add := exec.CommandContext(t.Context(), c.World.Program, "user", "add", "peer", "--admin", "--server", other.Servers[0].socket())
-	add.Env, add.Stdin = other.Servers[0].environ(), strings.NewReader("a password\n")
-	must(t, output(add))
+	add := exec.CommandContext(t.Context(), c.World.Program, "user", "add", "peer", "--admin", "--server", other.Servers[0].Socket())
+	add.Env, add.Stdin = other.Servers[0].Environ(), strings.NewReader("a password\n")
+	if out, err := add.CombinedOutput(); err != nil {
+		t.Fatalf("add a user: %v: %s", err, out)
+	}
 	var addresses []string
 	for _, s := range other.Servers {
 		addresses = append(addresses, s.API())
@@ -194,7 +197,7 @@ func mirroredRound(ctx context.Context, c *Cluster, s *Server) (uint64, error) {
 func reaches(t *testing.T, c *Cluster, round uint64) (got uint64) {
 	t.Helper()
 	tries := 0
-	took, err := Eventually(t.Context(), healLimit, "round "+strconv.FormatUint(round, 10), func(ctx context.Context) (err error) {
+	took, err := rig.Eventually(t.Context(), healLimit, "round "+strconv.FormatUint(round, 10), func(ctx context.Context) (err error) {
 		tries++
 		if got, err = mirroredRound(ctx, c, c.Servers[tries%len(c.Servers)]); errors.Is(err, errTorn) {
 			t.Fatal(err)
@@ -292,7 +295,7 @@ func TestMirrorAcrossHosts(t *testing.T) {
 	must(t, w.Heal())
 	reaches(t, west, acked.Load()+1)
 
-	if full && !w.onDisk {
+	if full && !w.OnDisk {
 		t.Log("fill the follower's disks")
 		for _, s := range west.Servers {
 			must(t, s.Fill())
@@ -328,7 +331,7 @@ func TestMirrorAcrossHosts(t *testing.T) {
 	}
 	for _, c := range []*Cluster{east, west} {
 		for _, name := range mirrorMedia {
-			_, err := Eventually(t.Context(), healLimit, "few versions of "+name, func(ctx context.Context) error {
+			_, err := rig.Eventually(t.Context(), healLimit, "few versions of "+name, func(ctx context.Context) error {
 				var list struct{ Versions []struct{ Number uint64 } }
 				err := c.Servers[0].Ask(ctx, &list, "versions", name, "--all")
 				if err == nil && len(list.Versions) > 5 { // The five are two snapshots, a pending one, the diverged one and its branch point.

@@ -2,8 +2,6 @@ package chaos
 
 import (
 	"errors"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 )
@@ -57,18 +55,4 @@ func TestHealthyWhileDown(t *testing.T) {
 	judged(t, "the client was served", h.err(), false)
 	h.observe(start.Add(3*healthyWindow), true)
 	judged(t, "HEALTHY all through an outage", h.err(), true)
-}
-
-func TestPanicInLog(t *testing.T) {
-	f, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	must(t, err)
-	defer f.Close()
-	s := &Server{Host: &Host{Name: "s1"}, log: &logFile{f: f}}
-	c := &Cluster{Servers: []*Server{s}}
-	s.log.Write([]byte("level=INFO msg=ready\npan"))
-	must(t, c.Crashes())
-	s.log.Write([]byte("ic: index out of range\n"))
-	if c.Crashes() == nil {
-		t.Error("a panic went unnoticed")
-	}
 }

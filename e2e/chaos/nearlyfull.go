@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/retry"
@@ -37,7 +38,7 @@ func (n *Nemesis) brim(ctx context.Context) (string, undo, error) {
 	if _, err := f.at.Atoll(ctx, "volume", "create", fillerVolume, "4G", "--cache", "writethrough"); err != nil {
 		return "", nil, err
 	}
-	_, err := Eventually(ctx, brimLimit, "the cluster is full", func(ctx context.Context) error {
+	_, err := rig.Eventually(ctx, brimLimit, "the cluster is full", func(ctx context.Context) error {
 		if err := f.fill(ctx); !errors.Is(err, atoll.ErrNoSpace) {
 			return err
 		}
@@ -63,7 +64,7 @@ func (n *Nemesis) leaveBrim(ctx context.Context, f *filler) error {
 	if err := n.Load.Verify(ctx, time.Minute); err != nil {
 		return fmt.Errorf("on the full cluster: %w", err)
 	}
-	_, err := Eventually(ctx, time.Minute, "a volume is deleted on the full cluster", func(ctx context.Context) error {
+	_, err := rig.Eventually(ctx, time.Minute, "a volume is deleted on the full cluster", func(ctx context.Context) error {
 		_, err := f.at.Atoll(ctx, "volume", "rm", fillerVolume, "--now", "--yes")
 		return err
 	})

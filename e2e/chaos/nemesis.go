@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"text/tabwriter"
 	"time"
+
+	"github.com/atollstore/atoll/e2e/rig"
 )
 
 // Nemesis breaks a cluster. What it breaks it draws from a seed; what it has
@@ -321,7 +323,7 @@ func (n *Nemesis) inject(ctx context.Context, s *Server, verb string, flags ...s
 		err = fmt.Errorf("reach the node of %s: %w: %w", s.Name, errNoTarget, err)
 	}
 	return s.Name + ": " + strings.TrimSpace(says), func(ctx context.Context) error {
-		_, err := Eventually(ctx, time.Minute, "node "+id+" is well", func(ctx context.Context) error {
+		_, err := rig.Eventually(ctx, time.Minute, "node "+id+" is well", func(ctx context.Context) error {
 			_, err := s.Atoll(ctx, "demo", "revive", id)
 			return err
 		})

@@ -85,7 +85,7 @@ func (n *Nemesis) missingDisk(ctx context.Context) (string, undo, error) {
 	what := s.Name + " started without its disk"
 	if s.Start(ctx) != nil {
 		what = s.Name + " refused to start without its disk"
-		s.forgetExit()
+		s.ForgetExit()
 	}
 	return what, func(ctx context.Context) error {
 		s.Kill()

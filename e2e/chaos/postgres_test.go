@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -146,7 +147,7 @@ func (d *postgresDrill) round() {
 	d.through("a takeover", func() {
 		other.Kill()
 		d.must("sync .")
-		_, err := shell(d.t.Context(), filepath.Join(d.at.dir, sharedFiles), nil, "sync .")
+		_, err := shell(d.t.Context(), filepath.Join(d.at.Dir, sharedFiles), nil, "sync .")
 		must(d.t, err)
 		start(other)
 	})
@@ -162,11 +163,11 @@ func (d *postgresDrill) through(what string, fault func()) {
 	begun := time.Now()
 	fault()
 	for _, s := range d.sharers() { // A mount that the next fault keeps from recovering is given up.
-		_, err := shell(d.t.Context(), filepath.Join(s.dir, sharedFiles), nil, "stat -f .")
+		_, err := shell(d.t.Context(), filepath.Join(s.Dir, sharedFiles), nil, "stat -f .")
 		must(d.t, err)
 	}
 	before := d.must(transactions)
-	_, err := Eventually(d.t.Context(), servedLimit, "pgbench goes on after "+what, func(context.Context) error {
+	_, err := rig.Eventually(d.t.Context(), servedLimit, "pgbench goes on after "+what, func(context.Context) error {
 		if d.must(transactions) == before || !strings.Contains(d.atoll("mount"), "(mounted") {
 			return errNotYet
 		}

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
@@ -73,13 +74,13 @@ func NewRegisters(ctx context.Context, c *Cluster) (*Registers, error) {
 	return r, errors.Join(os.Mkdir(r.mountPoint(), 0o700), os.Mkdir(r.leasingMountPoint(), 0o700))
 }
 
-func (r *Registers) mountPoint() string { return r.c.World.path("caching-mount") }
+func (r *Registers) mountPoint() string { return r.c.World.Path("caching-mount") }
 
 func (r *Registers) now() int64 { return int64(time.Since(r.base)) }
 
 // acquire makes the server the primary of the media.
 func (s *Server) acquire(ctx context.Context, media ...string) error {
-	_, err := Eventually(ctx, time.Minute, "media move to "+s.Name, func(ctx context.Context) error {
+	_, err := rig.Eventually(ctx, time.Minute, "media move to "+s.Name, func(ctx context.Context) error {
 		for _, name := range media {
 			if _, err := s.Atoll(ctx, "move", name, "--to", s.API(), "--force"); err != nil {
 				return err
@@ -109,7 +110,7 @@ func (r *Registers) Start(ctx context.Context, primary *Server) error {
 	}
 	r.round++
 	r.primary, r.base, r.clients, r.healthy, r.repaired = primary, time.Now(), nil, nil, openEnd
-	if _, err := Eventually(ctx, time.Minute, "the first writes", func(ctx context.Context) error { return r.writeOnce(ctx, primary) }); err != nil {
+	if _, err := rig.Eventually(ctx, time.Minute, "the first writes", func(ctx context.Context) error { return r.writeOnce(ctx, primary) }); err != nil {
 		return err
 	}
 	ctx, r.cancel = context.WithCancel(ctx)
@@ -223,7 +224,7 @@ func (r *Registers) AllServed(ctx context.Context, within time.Duration) error {
 
 func (r *Registers) served(ctx context.Context, within time.Duration, counts func(*registerClient) bool) error {
 	since := r.now()
-	_, err := Eventually(ctx, within, "reads and writes resume", func(context.Context) error {
+	_, err := rig.Eventually(ctx, within, "reads and writes resume", func(context.Context) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		var errs []error

@@ -133,7 +133,7 @@ type fileConn struct {
 
 func (f *fileConn) connect(ctx context.Context) (err error) {
 	if f.client == nil {
-		f.client, err = sdk.Dial(ctx, sdk.Options{Server: f.at.socket()})
+		f.client, err = sdk.Dial(ctx, sdk.Options{Server: f.at.Socket()})
 	}
 	return err
 }

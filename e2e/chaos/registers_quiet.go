@@ -15,7 +15,7 @@ const (
 	quietPause = 4 * time.Second
 )
 
-func (r *Registers) leasingMountPoint() string { return r.c.World.path("leasing-mount") }
+func (r *Registers) leasingMountPoint() string { return r.c.World.Path("leasing-mount") }
 
 // leasingServer returns the server that has the quiet register's mount in this round.
 func (r *Registers) leasingServer() *Server {

@@ -24,7 +24,7 @@ type healthyAnswer struct {
 func (r *Registers) pollStatus(ctx context.Context, s *Server) {
 	for retry.Sleep(ctx, time.Second) == nil {
 		asked := r.now()
-		if s.healthy(ctx) == nil {
+		if s.Healthy(ctx) == nil {
 			r.mu.Lock()
 			r.healthy = append(r.healthy, healthyAnswer{span{asked, r.now()}, s.Name})
 			r.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -20,7 +21,7 @@ func TestRoaming(t *testing.T) {
 	moves, err := l.AddRoaming(t.Context(), 1)
 	must(t, err)
 	l.Start()
-	_, err = Eventually(t.Context(), servedLimit, "both media have gone round", func(context.Context) error {
+	_, err = rig.Eventually(t.Context(), servedLimit, "both media have gone round", func(context.Context) error {
 		if min(moves[0].Load(), moves[1].Load()) <= int64(len(c.Servers)) {
 			return errNotYet
 		}

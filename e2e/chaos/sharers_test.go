@@ -28,7 +28,7 @@ echo $n`
 // and checks that neither has seen an error or lost a change.
 func (d *postgresDrill) startSharers(at ...*Server) (finish func()) {
 	ctx := d.t.Context()
-	dir := func(s *Server) string { return filepath.Join(s.dir, sharedFiles) }
+	dir := func(s *Server) string { return filepath.Join(s.Dir, sharedFiles) }
 	run := func(s *Server, args ...string) {
 		_, err := s.Atoll(ctx, args...)
 		must(d.t, err)

@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"time"
 
+	sdk "github.com/atollstore/atoll"
 	"golang.org/x/sync/errgroup"
 
-	sdk "github.com/atollstore/atoll"
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
@@ -52,7 +52,7 @@ func eachMedium(ctx context.Context, all []smallMedium, what string, fn func(*sm
 	for i := range all {
 		g.Go(func() error {
 			var wrong error
-			_, err := Eventually(ctx, time.Minute, all[i].kind+" "+all[i].name+" is "+what, func(ctx context.Context) error {
+			_, err := rig.Eventually(ctx, time.Minute, all[i].kind+" "+all[i].name+" is "+what, func(ctx context.Context) error {
 				err := fn(&all[i], ctx)
 				if errors.Is(err, errWrong) {
 					wrong, err = err, nil
@@ -72,10 +72,8 @@ type smallMedium struct {
 	content        []byte
 }
 
-func (s *Server) socket() string { return "unix:" + filepath.Join(s.dir, "d", "api.sock") }
-
 func (m *smallMedium) create(ctx context.Context) error {
-	c, err := api.NewClient(m.writer.socket(), api.Credential{}, nil)
+	c, err := api.NewClient(m.writer.Socket(), api.Credential{}, nil)
 	if err != nil {
 		return err
 	}
@@ -114,7 +112,7 @@ func (m *smallMedium) access(ctx context.Context, s *Server, write []byte) ([]by
 		p := make([]byte, blockBytes)
 		return p, conn.ReadAt(ctx, p, 0)
 	case "fs":
-		c, err := sdk.Dial(ctx, sdk.Options{Server: s.socket()})
+		c, err := sdk.Dial(ctx, sdk.Options{Server: s.Socket()})
 		if err != nil {
 			return nil, err
 		}
@@ -138,7 +136,7 @@ func (m *smallMedium) access(ctx context.Context, s *Server, write []byte) ([]by
 }
 
 func (m *smallMedium) remove(ctx context.Context) error {
-	c, err := sdk.Dial(ctx, sdk.Options{Server: m.reader.socket()})
+	c, err := sdk.Dial(ctx, sdk.Options{Server: m.reader.Socket()})
 	if err != nil {
 		return err
 	}

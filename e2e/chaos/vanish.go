@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
@@ -27,7 +28,7 @@ const vanishLimit = 90 * time.Second
 
 // busyMachine is a client host with exclusive attachments and file locks, all in constant use.
 type busyMachine struct {
-	*Host
+	*rig.Host
 	c *Cluster
 	// released has a check for each thing that the machine holds, which fails while it does.
 	released map[string]func(context.Context) error
@@ -59,10 +60,10 @@ func (n *Nemesis) vanish(ctx context.Context) (string, undo, error) {
 	for _, s := range n.c.Servers {
 		err = errors.Join(err, n.c.World.Cut(s.Host, h))
 	}
-	if err := errors.Join(err, retry.Sleep(ctx, 300*time.Millisecond), n.c.World.Partition([]*Host{h}, Hosts(n.c.Servers...))); err != nil {
+	if err := errors.Join(err, retry.Sleep(ctx, 300*time.Millisecond), n.c.World.Partition([]*rig.Host{h}, Hosts(n.c.Servers...))); err != nil {
 		return "", nil, err
 	}
-	took, err := Eventually(ctx, vanishLimit, "a dead client is gone", func(ctx context.Context) error {
+	took, err := rig.Eventually(ctx, vanishLimit, "a dead client is gone", func(ctx context.Context) error {
 		errs := []error{retry.Sleep(ctx, time.Second)}
 		for what, released := range m.released {
 			if err := released(ctx); err != nil {
@@ -92,7 +93,7 @@ func (m *busyMachine) attach(ctx context.Context, primary, gateway *Server) erro
 		return err
 	}
 	attachment := &nbd.Attachment{ID: atoll.UUID{1}, Generation: 1, Recorded: true}
-	err := primary.call(ctx, func(ctx context.Context, c *api.Client) error {
+	err := primary.Call(ctx, func(ctx context.Context, c *api.Client) error {
 		info, err := c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: name})
 		if err != nil {
 			return err
@@ -137,7 +138,7 @@ func (m *busyMachine) lock(ctx context.Context, primary, gateway *Server) error 
 	if _, err := primary.Atoll(ctx, "fs", "create", name); err != nil {
 		return err
 	}
-	own, rival := m.w.path(name), m.w.path(name+"-rival")
+	own, rival := m.World.Path(name), m.World.Path(name+"-rival")
 	if err := errors.Join(primary.acquire(ctx, name), m.mount(m.Host, gateway, name, own), m.mount(m.c.Clients, primary, name, rival)); err != nil {
 		return err
 	}
@@ -150,24 +151,24 @@ func (m *busyMachine) lock(ctx context.Context, primary, gateway *Server) error 
 }
 
 // mount runs "atoll mount --client" on a host.
-func (m *busyMachine) mount(on *Host, gateway *Server, name, dir string) error {
+func (m *busyMachine) mount(on *rig.Host, gateway *Server, name, dir string) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	cmd := exec.Command(m.w.Program, "mount", "--client", "--foreground", name, dir,
-		"--server", "https://"+gateway.API(), "--token-file", filepath.Join(gateway.dir, "d", "credential"))
-	cmd.Env = gateway.environ("ATOLL_RUNTIME_DIR=" + m.w.path(on.Name))
+	cmd := exec.Command(m.World.Program, "mount", "--client", "--foreground", name, dir,
+		"--server", "https://"+gateway.API(), "--token-file", filepath.Join(gateway.Data, "credential"))
+	cmd.Env = gateway.Environ("ATOLL_RUNTIME_DIR=" + m.World.Path(on.Name))
 	return m.start(on, cmd, dir)
 }
 
 // start runs a process that serves or uses the mount on dir, and waits for its first line.
-func (m *busyMachine) start(on *Host, cmd *exec.Cmd, dir string) error {
+func (m *busyMachine) start(on *rig.Host, cmd *exec.Cmd, dir string) error {
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
 	}
 	cmd.Stderr = os.Stderr
-	if err := on.within(cmd.Start); err != nil {
+	if err := on.Within(cmd.Start); err != nil {
 		return err
 	}
 	m.cleanups = append(m.cleanups, func() {

@@ -118,6 +118,8 @@ var layers = map[string]int{
 
 	"internal/csi/node": 18,
 
+	"e2e/rig": 18, // for tests and benchmarks
+
 	"bench":        19,
 	"bench/files":  19,
 	"internal/cli": 19,
@@ -150,7 +152,7 @@ var layers = map[string]int{
 var foreign = map[string][]string{
 	"go.etcd.io/etcd":               {"internal/kv"},
 	"github.com/cockroachdb/pebble": {"internal/medium/pebblefs", "internal/medium/fs", "internal/medium/db"},
-	"github.com/hanwen/go-fuse":     {"internal/gateway/blockdev", "internal/gateway/fuse", "bench/files"},
+	"github.com/hanwen/go-fuse":     {"internal/gateway/blockdev", "internal/gateway/fuse", "bench/files", "e2e/rig"},
 	"golang.org/x/net/webdav":       {"internal/gateway/http"},
 	"github.com/lima-vm":            {"internal/diskimage"},
 	"github.com/minio":              {"internal/remote/objstore", "bench", "e2e/chaos"},

@@ -1,6 +1,7 @@
-package chaos
+package rig
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -15,8 +16,8 @@ import (
 )
 
 const (
-	insideEnv  = "ATOLL_CHAOS_INSIDE"  // the directory of the world; set within it only
-	programEnv = "ATOLL_CHAOS_PROGRAM" // the program under test
+	insideEnv  = "ATOLL_RIG_INSIDE"  // the directory of the world; set within it only
+	programEnv = "ATOLL_RIG_PROGRAM" // the program under test
 )
 
 // Inside returns the directory in which the tests keep everything, and whether
@@ -31,7 +32,7 @@ func Unable() string {
 	if os.Getuid() != 0 {
 		return "network namespaces need root"
 	}
-	for _, p := range []string{"ip", "nft", "sqlite3"} {
+	for _, p := range []string{"ip", "tc", "nft", "mkfs.ext4"} {
 		if _, err := exec.LookPath(p); err != nil {
 			return p + " is not installed"
 		}
@@ -51,7 +52,7 @@ func Unable() string {
 
 // Enter runs this program again with args in a world of its own, and returns its exit
 // code. program is the one under test, dir an empty directory.
-func Enter(program, dir string, out io.Writer, args ...string) (int, error) {
+func Enter(ctx context.Context, program, dir string, out io.Writer, args ...string) (int, error) {
 	// The child dies with the thread that made it.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -59,7 +60,7 @@ func Enter(program, dir string, out io.Writer, args ...string) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("enter a world: %w", err)
 	}
-	cmd := exec.Command(self, args...)
+	cmd := exec.CommandContext(ctx, self, args...)
 	cmd.Env = append(os.Environ(), insideEnv+"="+dir, programEnv+"="+program)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = nil, out, out
 	cmd.SysProcAttr = &syscall.SysProcAttr{
@@ -81,7 +82,7 @@ func Enter(program, dir string, out io.Writer, args ...string) (int, error) {
 type World struct {
 	Dir     string
 	Program string
-	onDisk  bool // no tmpfs for the servers' disks
+	OnDisk  bool // OnDisk means that Dir is not a tmpfs.
 	hub     *os.File
 	hosts   []*Host
 }
@@ -92,7 +93,7 @@ func NewWorld() (*World, error) {
 	if !ok || os.Getpid() != 1 {
 		return nil, errors.New("make a world: not inside one")
 	}
-	w := &World{Dir: dir, Program: os.Getenv(programEnv), onDisk: os.Getenv("CHAOS_DISK") != ""}
+	w := &World{Dir: dir, Program: os.Getenv(programEnv), OnDisk: os.Getenv("CHAOS_DISK") != ""}
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return nil, fmt.Errorf("make a world: private mounts: %w", err)
 	}
@@ -103,7 +104,7 @@ func NewWorld() (*World, error) {
 	if err := unix.Mount("tmpfs", "/run", "tmpfs", 0, "mode=0755"); err != nil {
 		return nil, fmt.Errorf("make a world: mount tmpfs: %w", err)
 	}
-	if !w.onDisk {
+	if !w.OnDisk {
 		if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "mode=0700"); err != nil {
 			return nil, fmt.Errorf("make a world: mount tmpfs: %w", err)
 		}
@@ -131,7 +132,7 @@ func output(cmd *exec.Cmd) error {
 	return nil
 }
 
-// path is a place in the world's directory.
-func (w *World) path(parts ...string) string {
+// Path is a place in the world's directory.
+func (w *World) Path(parts ...string) string {
 	return filepath.Join(append([]string{w.Dir}, parts...)...)
 }

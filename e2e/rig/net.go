@@ -1,4 +1,4 @@
-package chaos
+package rig
 
 import (
 	"context"
@@ -16,40 +16,41 @@ import (
 
 // Host is a test host: a network namespace on the world's bridge.
 type Host struct {
-	w    *World
-	Name string
-	Addr string
-	ns   *os.File
-	cut  map[*Host]bool // whose packets are dropped here
+	World *World
+	Name  string
+	Addr  string
+	ns    *os.File
+	port  string         // The bridge has this end of the host's link.
+	cut   map[*Host]bool // whose packets are dropped here
 
-	filtered bool // drop has added rules
+	filtered bool // Drop has added rules
 }
 
 // AddHost makes a host with the next address.
 func (w *World) AddHost(name string) (*Host, error) {
 	n := len(w.hosts) + 1
-	h := &Host{w: w, Name: name, Addr: fmt.Sprintf("10.77.0.%d", n), cut: map[*Host]bool{}}
+	h := &Host{World: w, Name: name, Addr: fmt.Sprintf("10.77.0.%d", n), cut: map[*Host]bool{}}
 	var err error
 	if h.ns, err = newNamespace(); err != nil {
 		return nil, fmt.Errorf("make host %s: %w", name, err)
 	}
-	port := fmt.Sprintf("port%d", n)
+	h.port = fmt.Sprintf("port%d", n)
 	for _, line := range []string{
 		"link set lo up",
-		fmt.Sprintf("link add eth0 type veth peer name %s netns /proc/1/fd/%d", port, w.hub.Fd()),
+		fmt.Sprintf("link add eth0 type veth peer name %s netns /proc/1/fd/%d", h.port, w.hub.Fd()),
 		fmt.Sprintf("addr add %s/24 dev eth0", h.Addr),
 		"link set eth0 up",
 	} {
-		if err := h.run("", "ip", strings.Fields(line)...); err != nil {
+		if err := h.Run("", "ip", strings.Fields(line)...); err != nil {
 			return nil, fmt.Errorf("make host %s: %w", name, err)
 		}
 	}
-	for _, line := range []string{"link set " + port + " master hub", "link set " + port + " up"} {
+	for _, line := range []string{"link set " + h.port + " master hub", "link set " + h.port + " up"} {
 		if err := w.ip(line); err != nil {
 			return nil, fmt.Errorf("make host %s: %w", name, err)
 		}
 	}
-	if err := h.run(ruleset, "nft", "-f", "-"); err != nil {
+	if err := h.Run(ruleset, "nft", "-f", "-"); err != nil {
 		return nil, fmt.Errorf("make host %s: %w", name, err)
 	}
 	w.hosts = append(w.hosts, h)
@@ -104,19 +105,19 @@ func elsewhere(enter, fn func() error) error {
 	return err
 }
 
-// within runs fn on a thread in the host's namespace: sockets that it makes and
+// Within runs fn on a thread in the host's namespace: sockets that it makes and
 // processes that it starts belong to the host.
-func (h *Host) within(fn func() error) error {
+func (h *Host) Within(fn func() error) error {
 	return elsewhere(func() error { return unix.Setns(int(h.ns.Fd()), unix.CLONE_NEWNET) }, fn)
 }
 
-// run runs a command on the host.
-func (h *Host) run(stdin, name string, args ...string) error {
+// Run runs a command on the host.
+func (h *Host) Run(stdin, name string, args ...string) error {
 	cmd := exec.Command(name, args...)
 	cmd.Stdin = strings.NewReader(stdin)
 	var out strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &out
-	err := h.within(cmd.Start)
+	err := h.Within(cmd.Start)
 	if err == nil {
 		err = cmd.Wait()
 	}
@@ -128,7 +129,7 @@ func (h *Host) run(stdin, name string, args ...string) error {
 
 // Dial connects from the host. addr is one of a host of this world.
 func (h *Host) Dial(ctx context.Context, network, addr string) (c net.Conn, err error) {
-	err = h.within(func() (err error) {
+	err = h.Within(func() (err error) {
 		// With a literal address the socket is made by this very goroutine.
 		d := net.Dialer{Timeout: 1500 * time.Millisecond} // one that is dark does not answer
 		c, err = d.DialContext(ctx, network, addr)
@@ -142,15 +143,15 @@ func (w *World) Cut(from, to *Host) error {
 	if from == to || to.cut[from] {
 		return nil
 	}
-	if err := to.run("", "nft", "add", "element", "inet", "atoll", "gone", "{", from.Addr, "}"); err != nil {
+	if err := to.Run("", "nft", "add", "element", "inet", "atoll", "gone", "{", from.Addr, "}"); err != nil {
 		return err
 	}
 	to.cut[from] = true
 	return nil
 }
 
-// drop discards the packets from other hosts that match one of the nftables expressions, until Heal.
-func (h *Host) drop(from []*Host, matches ...string) error {
+// Drop discards the packets from other hosts that match one of the nftables expressions, until Heal.
+func (h *Host) Drop(from []*Host, matches ...string) error {
 	var rules strings.Builder
 	for _, other := range from {
 		for _, match := range matches {
@@ -158,7 +159,7 @@ func (h *Host) drop(from []*Host, matches ...string) error {
 		}
 	}
 	h.filtered = true
-	return h.run(rules.String(), "nft", "-f", "-")
+	return h.Run(rules.String(), "nft", "-f", "-")
 }
 
 // Partition cuts both directions between each host of a and each of b.
@@ -172,14 +173,14 @@ func (w *World) Partition(a, b []*Host) error {
 	return errors.Join(errs...)
 }
 
-// Heal mends all links.
+// Heal restores all links.
 func (w *World) Heal() error {
 	var errs []error
 	for _, h := range w.hosts {
 		if len(h.cut) == 0 && !h.filtered {
 			continue
 		}
-		if err := h.run("flush set inet atoll gone\nflush chain inet atoll some\n", "nft", "-f", "-"); err != nil {
+		if err := h.Run("flush set inet atoll gone\nflush chain inet atoll some\n", "nft", "-f", "-"); err != nil {
 			errs = append(errs, err)
 			continue
 		}
