@@ -26,7 +26,7 @@ const (
 	superviseEvery = time.Second
 	// stalledAfter is how long acknowledged writes may wait without progress before the
 	// medium counts as down.
-	stalledAfter = 5 * time.Second
+	stalledAfter = 7 * time.Second
 	// reopenEvery is the time between tries to open a medium that is down.
 	reopenEvery = 5 * time.Second
 	// reopenRarely is added to that while nodes are down: a try is then slow, likely to

@@ -9,9 +9,6 @@ import (
 	"github.com/atollstore/atoll/internal/retry"
 )
 
-// quiesceWait bounds how long the requests of a remote client are waited for at the end of its Exclusive.
-const quiesceWait = 5 * time.Second
-
 // RemoteImport returns the Exclusive with the option Remote that has the ID, or nil. o may be nil.
 func (o *Handle) RemoteImport(id string) *Exclusive {
 	if o != nil {
@@ -49,7 +46,7 @@ func (x *Exclusive) awaitsClient() bool { return x.opts.Remote && !x.ending }
 
 // Disconnect cuts a remote client off and waits for its requests, which must not land in what comes after.
 func (x *Exclusive) Disconnect(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, quiesceWait)
+	ctx, cancel := context.WithTimeout(ctx, x.set.nodes.WriteTimeout())
 	defer cancel()
 	for v := x.set; x.opts.Remote; {
 		x.o.export.Disconnect()

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // These sizes are in blocks.
@@ -22,7 +24,7 @@ const (
 const peerDelay = 500 * time.Millisecond
 
 // Windows bounds the blocks that all senders of a process have in flight to each peer. A peer is whatever requests
-// queue for: another server, or a local disk. The zero value is ready.
+// queue for: another server, or a local disk. The zero value is ready. Times are on any clock that all senders share.
 type Windows struct {
 	mu      sync.Mutex // mu guards the fields below, those of each Window, and those of senders that say so.
 	peers   map[string]*Window
@@ -33,6 +35,7 @@ type Windows struct {
 type Window struct {
 	windows     *Windows
 	used, limit int
+	answered    time.Duration // The peer last answered a large batch at this time.
 }
 
 // Of returns the window of the peer with a name.
@@ -49,18 +52,22 @@ func (ws *Windows) Of(peer string) *Window {
 }
 
 // Answered notes how long the peer took for a batch that its sender still counts as in flight.
-func (w *Window) Answered(blocks int, took time.Duration) {
+func (w *Window) Answered(now time.Duration, blocks int, took time.Duration) {
 	if blocks <= smallLoad {
 		return
 	}
 	w.windows.mu.Lock()
 	defer w.windows.mu.Unlock()
+	w.answered = now
 	if took > peerDelay {
 		w.limit = max(w.limit-blocks/2, minPeerWindow)
 	} else if w.used >= w.limit && took < peerDelay/2 {
 		w.limit = min(w.limit+blocks/4, maxPeerWindow)
 	}
 }
+
+// PeerLoads has the blocks that a sender has in flight to each of its peers.
+type PeerLoads [atoll.MaxCopies]int
 
 // Sender is one writer's use of Windows. Each of its batches goes to all of its peers. One goroutine at a time may call
 // its methods.
@@ -71,10 +78,10 @@ type Sender struct {
 
 	// Windows.mu guards the rest.
 	peers   []*Window
-	counted int    // counted is what it has in flight.
-	granted int    // granted is set aside for its next batch.
-	wanted  int    // wanted is the size of that batch while the sender is in Windows.waiting.
-	passed  uint32 // Each bit stands for a peer that has had free space since.
+	counted PeerLoads // counted is what it has in flight.
+	granted int       // granted is set aside for its next batch.
+	wanted  int       // wanted is the size of that batch while the sender is in Windows.waiting.
+	passed  uint32    // Each bit stands for a peer that has had free space since.
 }
 
 // NewSender returns a sender. wake announces its turn, and must neither block nor call the sender.
@@ -82,14 +89,14 @@ func (ws *Windows) NewSender(wake func()) *Sender { return &Sender{windows: ws, 
 
 // SetPeers gives back all that the sender holds, and sets the peers of its next batches.
 func (s *Sender) SetPeers(peers []*Window) {
-	s.Report(0, false)
+	s.Report(PeerLoads{}, false)
 	s.peers = peers
 }
 
 // Ask reports whether a batch may be sent. The sender keeps its turn, or its place in the queue, until it has more in
 // flight or reports that it no longer waits.
-func (s *Sender) Ask(inFlight, batch int) bool {
-	if inFlight+batch <= smallLoad {
+func (s *Sender) Ask(inFlight PeerLoads, batch int) bool {
+	if slices.Max(inFlight[:])+batch <= smallLoad {
 		return true
 	}
 	ws := s.windows
@@ -107,7 +114,7 @@ func (s *Sender) Ask(inFlight, batch int) bool {
 
 // Report states what the sender has in flight, and whether its last Ask still stands. A sender reports after each
 // change, and with nothing when it ends.
-func (s *Sender) Report(inFlight int, waits bool) {
+func (s *Sender) Report(inFlight PeerLoads, waits bool) {
 	if !s.known {
 		return
 	}
@@ -122,17 +129,31 @@ func (s *Sender) Report(inFlight int, waits bool) {
 		s.use(-s.granted)
 		s.wanted, s.granted = 0, 0
 	}
-	s.known = waits || inFlight > 0
+	s.known = waits || inFlight != PeerLoads{}
 	ws.grant(nil)
 }
 
-// count updates the sender's part of its peers' windows. More in flight means that it has used its turn.
-func (s *Sender) count(inFlight int) {
-	if inFlight > s.counted {
-		s.use(-s.granted)
-		s.granted = 0
+// Progress returns when the slowest of the queues in which the sender waits last moved.
+func (s *Sender) Progress(now time.Duration) time.Duration {
+	s.windows.mu.Lock()
+	defer s.windows.mu.Unlock()
+	for _, w := range s.peers {
+		if w.used >= w.limit {
+			now = min(now, w.answered)
+		}
 	}
-	s.use(inFlight - s.counted)
+	return now
+}
+
+// count updates the sender's part of its peers' windows. More in flight means that it has used its turn.
+func (s *Sender) count(inFlight PeerLoads) {
+	for i, w := range s.peers {
+		if inFlight[i] > s.counted[i] {
+			s.use(-s.granted)
+			s.granted = 0
+		}
+		w.used += inFlight[i] - s.counted[i]
+	}
 	s.counted = inFlight
 }
 

@@ -356,6 +356,7 @@ func (s *Server) openMembers(_, bg context.Context) error {
 	s.onStop(peers.Close)
 	s.nodes = stream.NewNodes(stream.NodesOptions{
 		Catalog: s.cat, Log: s.log, Metrics: s.metrics.stream,
+		Self: func() atoll.UUID { return s.session().ID() },
 		Dial: func(n catalog.Node) wire.Node { return peers.Client(n.Addr, n.ID, n.Incarnation) },
 	})
 	s.onStop(s.nodes.Close)

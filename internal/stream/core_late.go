@@ -2,6 +2,7 @@ package stream
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -12,12 +13,15 @@ const lookAgain = 50 * time.Millisecond
 
 // nodeView is what the core asks about nodes, which it shares with the other writers of its process.
 type nodeView interface {
-	// silence returns the time since the node last completed a request of any writer.
+	// silence returns the time since the node last completed an append of any writer.
 	silence(atoll.NodeID) time.Duration
 	// replaceable reports whether other nodes can take the place of these at no cost in redundancy.
 	replaceable([]atoll.NodeID) bool
-	// expendable reports whether the node is already known to have stalled, and writes can go on without it.
-	expendable(atoll.NodeID) bool
+	// expendable reports whether the node is already known to stall appends, or else creations, and writes can go on
+	// without it.
+	expendable(node atoll.NodeID, appends bool) bool
+	// siblings reports whether two different nodes belong to one server.
+	siblings(a, b atoll.NodeID) bool
 }
 
 // tick looks for what is late.
@@ -109,9 +113,9 @@ func (c *writerCore) suspectLate(s *coreSeg, answered uint8, asked time.Duration
 		if answered&(1<<i) != 0 {
 			continue
 		}
-		silence := min(c.awake-c.awaitedSince(node, asked), c.cfg.nodes.silence(node))
+		silence := min(c.awake-c.awaitedSince(node, asked, age >= c.cfg.silent), c.cfg.nodes.silence(node))
 		longest = max(longest, silence)
-		stillStalled := silence >= 2*c.cfg.hard && c.cfg.nodes.expendable(node)
+		stillStalled := silence >= 2*c.cfg.hard && c.cfg.nodes.expendable(node, s == c.cur)
 		if silence >= c.cfg.stall || stillStalled {
 			stalled |= 1 << i
 		} else if min(silence, age) >= quick {
@@ -126,7 +130,13 @@ func (c *writerCore) suspectLate(s *coreSeg, answered uint8, asked time.Duration
 		late, cause = silent, atoll.ErrTimeout
 	}
 	for _, node := range s.pick(late) {
-		c.suspect(node, asked, fmt.Errorf("request to node %v unanswered for %v: %w", node, age, cause))
+		err := fmt.Errorf("request to node %v unanswered for %v: %w", node, age, cause)
+		serverAnswers := slices.ContainsFunc(s.pick(answered), func(id atoll.NodeID) bool { return c.cfg.nodes.siblings(node, id) })
+		if _, second := c.serverAwaitedSince(node); stalled != 0 && second && !serverAnswers {
+			err = fmt.Errorf("%w: %w", err, errServerStalled)
+		}
+		c.await(node, asked, !serverAnswers)
+		c.suspect(node, err)
 	}
 	return late
 }
@@ -139,26 +149,4 @@ func (s *coreSeg) pick(mask uint8) (ids []atoll.NodeID) {
 		}
 	}
 	return ids
-}
-
-// awaitedSince returns when the wait for a node began: with the given request, or with an earlier one that was lost.
-func (c *writerCore) awaitedSince(node atoll.NodeID, asked time.Duration) time.Duration {
-	if since, ok := c.awaited[node]; ok {
-		return min(since, asked)
-	}
-	return asked
-}
-
-// interrupted notes that a request ended without the node's answer, and returns the error to report. The wait goes on
-// across retries, so a node whose connections keep breaking stalls like one that is silent.
-func (c *writerCore) interrupted(node atoll.NodeID, asked time.Duration, err error) error {
-	since, again := c.awaited[node]
-	if !again {
-		since = max(asked, c.awake-c.cfg.nodes.silence(node))
-		c.awaited[node] = since
-	}
-	if c.awake-since >= c.cfg.stall {
-		return fmt.Errorf("%w: %w", err, errStalled)
-	}
-	return err
 }

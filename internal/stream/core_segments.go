@@ -15,15 +15,12 @@ func (c *writerCore) copyFailed(copy int, asked time.Duration, err error) {
 		return
 	}
 	c.cur.unsure |= 1 << copy
-	c.suspect(c.cur.nodes[copy], asked, refusal(err, Reclaim)) // a disk that refuses a write has no reserve
+	c.requestFailed(c.cur.nodes[copy], asked, refusal(err, Reclaim)) // a disk that refuses a write has no reserve
 	c.breakOff()
 }
 
 // suspect reports a node and gives up a next segment on it.
-func (c *writerCore) suspect(node atoll.NodeID, asked time.Duration, err error) {
-	if isDelay(err) {
-		err = c.interrupted(node, asked, err)
-	}
+func (c *writerCore) suspect(node atoll.NodeID, err error) {
 	c.failures++
 	c.failed = append(c.failed, failure{node, c.failures})
 	if len(c.failed) > 2*atoll.MaxCopies {
@@ -235,7 +232,7 @@ func (c *writerCore) createFailed(copy int, err error) {
 		c.abandonNext()
 		return
 	}
-	c.suspect(c.next.nodes[copy], c.next.since, err)
+	c.requestFailed(c.next.nodes[copy], c.next.since, err)
 }
 
 // wantSegment takes the next segment into use or asks for one.

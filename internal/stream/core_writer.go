@@ -47,9 +47,9 @@ type writerCore struct {
 	valid bool          // the lease held at the last event; acknowledgements wait while not
 	grace time.Duration // see deadline
 
-	renewed  time.Duration                  // Entries that have waited for the minimum of replicas do not time out before this.
-	progress time.Duration                  // Whatever the entries wait for last moved at this time.
-	awaited  map[atoll.NodeID]time.Duration // Requests to these nodes have been lost since these times of awake.
+	renewed  time.Duration // Entries that have waited for the minimum of replicas do not time out before this.
+	progress time.Duration // Whatever the entries wait for last moved at this time.
+	awaited  map[atoll.NodeID]nodeWait
 
 	entries          [maxEntries]coreEntry // by position modulo size
 	head, sent, tail uint64
@@ -213,7 +213,7 @@ type effect struct {
 }
 
 func newWriterCore(cfg coreConfig) *writerCore {
-	return &writerCore{cfg: cfg, valid: true, awaited: map[atoll.NodeID]time.Duration{}}
+	return &writerCore{cfg: cfg, valid: true, awaited: map[atoll.NodeID]nodeWait{}}
 }
 
 // step applies one event and settles. The effects are valid until the next call.
@@ -235,7 +235,7 @@ func (c *writerCore) apply(ev event) {
 	// A process that was stopped for a while finds every answer overdue, its
 	// own fault. So the time in which it saw no tick counts only in part.
 	if ev.now > c.now {
-		c.awake += min(ev.now-c.now, 50*time.Millisecond)
+		c.pass(min(ev.now-c.now, 50*time.Millisecond))
 		c.now = ev.now
 	}
 	c.valid = ev.valid
@@ -317,6 +317,7 @@ func (c *writerCore) answered(ev event) {
 		return
 	}
 	b.durable |= 1 << ev.copy
+	delete(c.awaited, c.cur.nodes[ev.copy])
 	c.commit()
 }
 

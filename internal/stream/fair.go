@@ -50,17 +50,23 @@ func (s *fairShare) inFlight() qos.Load {
 	return load
 }
 
-// unanswered returns the blocks that some replica has yet to answer for.
-func (s *fairShare) unanswered() int {
+// unanswered returns the blocks that each replica has yet to answer for.
+func (s *fairShare) unanswered() (blocks qos.PeerLoads) {
 	c := s.core
 	if c.inflight == 0 || c.cur == nil {
-		return 0
+		return blocks
 	}
-	answered := c.cur.acked
-	for no := c.firstNo; c.batch(no) != nil && c.batch(no).durable == c.cur.all(); no++ {
-		answered = c.batch(no).end
+	start := c.cur.acked
+	for no := c.firstNo; c.batch(no) != nil; no++ {
+		b := c.batch(no)
+		for i := range c.cur.nodes {
+			if b.durable&(1<<i) == 0 {
+				blocks[i] += int(b.end - start)
+			}
+		}
+		start = b.end
 	}
-	return int(c.cur.end - answered)
+	return blocks
 }
 
 // batchLimit returns how many blocks the next batch should have at most, or 0 if it has to wait.
@@ -75,8 +81,8 @@ func (s *fairShare) batchLimit() int {
 	}
 	s.queued = !s.sender.Ask(s.unanswered(), min(c.waitBlocks, atoll.MaxBatchBlocks))
 	if s.queued {
-		if c.inflight == 0 { // The writers ahead either make progress or leave the peer.
-			c.progressed(c.now)
+		if c.inflight == 0 {
+			c.progressed(s.sender.Progress(s.now()) - s.offset)
 		}
 		return 0
 	}

@@ -50,6 +50,8 @@ type fakeNode struct {
 	held  chan struct{}
 	delay func(op string) time.Duration
 	reads int
+
+	creates bool // The node creates segments even while it is paused.
 }
 
 func newFakeNode(id atoll.NodeID) *fakeNode {
@@ -93,6 +95,9 @@ func (n *fakeNode) resume() {
 func (n *fakeNode) enter(ctx context.Context, op string) error {
 	n.mu.Lock()
 	held, delay := n.held, time.Duration(0)
+	if n.creates && op == "create" {
+		held = nil
+	}
 	if n.delay != nil {
 		delay = n.delay(op)
 	}

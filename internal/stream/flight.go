@@ -111,8 +111,9 @@ func (w *Writer) answer(a *wire.Append, ev event) {
 		observe(m.wire, max(ev.now-f.sent-a.Queued-a.Commit, 0))
 	}
 	if a.Err == nil {
-		f.seg.progress[copy].completed(ev.now + w.core.share.offset)
-		f.seg.windows[copy].Answered(f.vec.Size()/atoll.BlockSize, ev.now-f.sent)
+		now := ev.now + w.core.share.offset
+		f.seg.progress[copy].completed(now)
+		f.seg.windows[copy].Answered(now, f.vec.Size()/atoll.BlockSize, ev.now-f.sent)
 	}
 	w.core.apply(event{kind: evAnswer, now: ev.now, valid: ev.valid, batch: f.batch, copy: copy, err: a.Err})
 	f.pending--

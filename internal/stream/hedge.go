@@ -13,7 +13,7 @@ const (
 	hedgeShare     = 32
 	maxHedgeCredit = 2 << 20
 	// maxHedgeDebt bounds what reads from stuck nodes take from later hedges.
-	maxHedgeDebt = 64 << 20
+	maxHedgeDebt = 8 << 20
 )
 
 // hedgeBudget bounds the bytes that a process fetches twice. A read that is late because of a queue gains nothing from

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/segment"
+	"github.com/atollstore/atoll/internal/tiertest"
 	"github.com/atollstore/atoll/internal/wire"
 )
 
@@ -68,6 +69,7 @@ func (q *queuedCluster) read(ctx context.Context, coded bool, dst []byte) error 
 
 // At the greatest depth a read waits in its queue for longer than atoll.RequestTimeout.
 func TestHedgesKeepToTheirBudget(t *testing.T) {
+	tiertest.Standard(t)
 	const size, reads = 64 << 10, 1024
 	for _, coded := range []bool{false, true} {
 		for _, depth := range []int{1, 16, 512} {

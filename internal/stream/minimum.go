@@ -32,7 +32,7 @@ func (w *Writer) shortfall() (have, want int) {
 	}
 	for _, rec := range n.State().Nodes {
 		writable := rec.State == catalog.NodeActive && !rec.Report.ReadOnly
-		if writable && !n.down(rec) && !n.progressOf(rec.ID).failed.Load() {
+		if writable && !n.down(rec) && !n.progressOf(rec.ID).unproven.Load() {
 			have++
 		}
 	}

@@ -36,6 +36,8 @@ type NodesOptions struct {
 	// ReplicaTimeout returns how long a node may make no progress before writes go on without it. It must be
 	// fast. Nil or 0 means DefaultReplicaTimeout.
 	ReplicaTimeout func() time.Duration
+	// Self returns the id of this process in the catalog. It may be nil.
+	Self func() atoll.UUID
 	// Seed makes the choices of Pick repeatable; 0 means a random one.
 	Seed    uint64
 	Log     *slog.Logger
@@ -61,6 +63,7 @@ type Nodes struct {
 	windows qos.Windows
 	hedges  hedgeBudget
 
+	self         func() atoll.UUID
 	timeout      func() time.Duration
 	progress     sync.Map     // progress maps the id of a node to its *progress.
 	acknowledged atomic.Int64 // A writer last acknowledged a batch at this time of now.
@@ -107,7 +110,7 @@ func NewNodes(o NodesOptions) *Nodes {
 		o.Seed = rand.Uint64()
 	}
 	n := &Nodes{
-		catalog: o.Catalog, dial: o.Dial, log: o.Log, metrics: o.Metrics, timeout: o.ReplicaTimeout,
+		catalog: o.Catalog, dial: o.Dial, log: o.Log, metrics: o.Metrics, timeout: o.ReplicaTimeout, self: o.Self,
 		epoch: time.Now(), repairs: make(chan repairJob, 64),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
@@ -155,7 +158,7 @@ func (n *Nodes) AddLocal(id atoll.NodeID, w wire.Node) {
 	sums, _ := w.(wire.Summer)
 	n.mu.peers[id] = &peer{id: id, local: true, node: w, sums: sums}
 	delete(n.mu.suspects, id)
-	n.progressOf(id).failed.Store(false)
+	n.progressOf(id).setFailed(false)
 	n.mu.Unlock()
 	if old != nil && !old.local {
 		_ = closeNode(old.node) // only dialled, nothing was written through it alone
@@ -246,10 +249,11 @@ func (n *Nodes) conn(id atoll.NodeID) wire.Node {
 	return w
 }
 
-// windowOf returns the window that a node's appends count against. The nodes of another server share its connections.
+// windowOf returns the window that a node's appends count against. The nodes of another server share its connections,
+// but fast disks must not queue behind those of another class.
 func (n *Nodes) windowOf(id atoll.NodeID) *qos.Window {
 	if p, err := n.peer(id); err == nil && p.addr != "" {
-		return n.windows.Of(p.addr)
+		return n.windows.Of(p.addr + " " + n.State().Nodes[id].Class())
 	}
 	return n.windows.Of(fmt.Sprint("node ", id))
 }
@@ -299,7 +303,7 @@ func (n *Nodes) Suspect(id atoll.NodeID, err error) {
 	stalled := errors.Is(err, errStalled) || isDelay(err) && n.stalled(rec)
 	refused := !stalled && !isDelay(err) && !isNoSpace(err)
 	if !isDelay(err) {
-		n.progressOf(id).failed.Store(stalled || refused)
+		n.progressOf(id).setFailed(stalled || refused)
 	}
 	n.mu.Lock()
 	s := n.mu.suspects[id]
@@ -325,6 +329,9 @@ func (n *Nodes) Suspect(id atoll.NodeID, err error) {
 	default:
 		s.pause = first
 		s.until = now.Add(s.pause)
+	}
+	if stalled && s.pause < shortRoll { // A retry delays writes, so it must not come sooner.
+		s.pause, s.until = shortRoll, now.Add(shortRoll)
 	}
 	pause, full := s.until.Sub(now), s.full
 	n.mu.Unlock()

@@ -112,7 +112,7 @@ func (n *Nodes) health(st *catalog.State, avoid []atoll.NodeID, class Class) hea
 		case suspect && n.failed(rec):
 			h.suspect = append(h.suspect, rec)
 			h.down = append(h.down, id)
-		case suspect || !rec.Up:
+		case suspect || !rec.Up || rec.Report.Silent:
 			h.slow = append(h.slow, rec)
 		default:
 			h.good = append(h.good, rec)

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -15,7 +17,7 @@ import (
 )
 
 // This file tells slow nodes from failed ones (W6). A node has failed if it has refused a request, or has stalled: it
-// has completed no request of any writer of this process for the replica timeout, while one waited.
+// has completed no append of any writer of this process for the replica timeout, while one waited.
 
 // DefaultReplicaTimeout is how long a node may make no progress before writes go on with a replica fewer.
 const DefaultReplicaTimeout = 5 * time.Second
@@ -23,7 +25,10 @@ const DefaultReplicaTimeout = 5 * time.Second
 // never is a time long before any clock of this package began.
 const never = -1000 * time.Hour
 
-var errStalled = fmt.Errorf("the node makes no progress: %w", atoll.ErrTimeout)
+var (
+	errStalled       = fmt.Errorf("no progress: %w", atoll.ErrTimeout)
+	errServerStalled = fmt.Errorf("its server makes %w", errStalled)
+)
 
 // isDelay reports whether an error leaves open that the node works, and is only slow or busy.
 func isDelay(err error) bool {
@@ -35,13 +40,19 @@ func isDelay(err error) bool {
 
 // progress records what one node has done for the writers of this process.
 type progress struct {
-	last   atomic.Int64 // The node last completed a request at this time of Nodes.now.
-	failed atomic.Bool  // The node has refused or stalled since then.
+	last     atomic.Int64 // The node last completed an append at this time of Nodes.now.
+	unproven atomic.Bool  // The node has refused or stalled since then.
+	failed   atomic.Bool  // The node has not even created a segment since that.
 }
 
 func (p *progress) completed(now time.Duration) {
 	p.last.Store(int64(now))
-	p.failed.Store(false)
+	p.setFailed(false)
+}
+
+func (p *progress) setFailed(failed bool) {
+	p.unproven.Store(failed)
+	p.failed.Store(failed)
 }
 
 func (n *Nodes) now() time.Duration { return time.Since(n.epoch) }
@@ -73,9 +84,14 @@ func (n *Nodes) down(rec catalog.Node) bool {
 	return !rec.Up && (n.progressOf(rec.ID).failed.Load() || n.silence(rec.ID) >= n.replicaTimeout())
 }
 
-// stalled reports whether a node has stalled and has not been heard of since. That knowledge expires, because a node
-// that nobody asks cannot show that it has recovered.
+// stalled reports whether a node has stalled and has not been heard of since.
 func (n *Nodes) stalled(rec catalog.Node) bool {
+	return n.progressOf(rec.ID).failed.Load() && n.stallsAppends(rec)
+}
+
+// stallsAppends reports whether a node has stalled and has completed no append since. That knowledge expires, because
+// a node that nobody asks cannot show that it has recovered.
+func (n *Nodes) stallsAppends(rec catalog.Node) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	s := n.mu.suspects[rec.ID]
@@ -83,7 +99,7 @@ func (n *Nodes) stalled(rec catalog.Node) bool {
 		return false
 	}
 	current := rec.Report.Silent || time.Since(s.until) < maxSuspicion
-	return current && n.progressOf(rec.ID).failed.Load()
+	return current && n.progressOf(rec.ID).unproven.Load()
 }
 
 // failed reports whether a suspected node has refused or stalled.
@@ -93,6 +109,40 @@ func (n *Nodes) failed(rec catalog.Node) bool {
 	refused := s != nil && s.refused
 	n.mu.RUnlock()
 	return refused || n.stalled(rec)
+}
+
+// suspectServer suspects a node, and all nodes of its server that have made no progress either.
+func (n *Nodes) suspectServer(id atoll.NodeID, err error) {
+	n.Suspect(id, err)
+	for _, other := range slices.Sorted(maps.Keys(n.State().Nodes)) {
+		if n.siblings(id, other) && n.silence(other) >= n.replicaTimeout() {
+			n.Suspect(other, err)
+		}
+	}
+}
+
+func (n *Nodes) siblings(a, b atoll.NodeID) bool {
+	nodes := n.State().Nodes
+	return a != b && nodes[a].Addr != "" && nodes[a].Addr == nodes[b].Addr
+}
+
+// givesWayFor reports whether this server's probes do not reach a node, and it is handing its media to a better
+// connected server. A wait for that node would turn the handover into a crash.
+func (n *Nodes) givesWayFor(rec catalog.Node) bool {
+	if n.self == nil {
+		return false
+	}
+	st := n.State()
+	self := st.Processes[n.self()]
+	return !self.Reaches(rec.Addr) && st.Links().Outranked(self.ID)
+}
+
+// WriteTimeout returns how long a write may go without progress. It allows for the wait for a stalled node.
+func (n *Nodes) WriteTimeout() time.Duration { return n.allowForStall(atoll.RequestTimeout) }
+
+// allowForStall lengthens a limit by what the replica timeout exceeds its default.
+func (n *Nodes) allowForStall(limit time.Duration) time.Duration {
+	return limit + max(n.replicaTimeout()-DefaultReplicaTimeout, 0)
 }
 
 // untilIdle returns a context that ends once it is older than limit, and idle returns limit or more.
@@ -115,6 +165,6 @@ func untilIdle(ctx context.Context, limit time.Duration, idle func() time.Durati
 // WhileWriting returns a context that ends once no writer has had a batch acknowledged for limit. It always allows for
 // the wait for a stalled node.
 func (n *Nodes) WhileWriting(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	limit += max(n.replicaTimeout()-DefaultReplicaTimeout, 0)
+	limit = n.allowForStall(limit)
 	return untilIdle(ctx, limit, func() time.Duration { return n.now() - time.Duration(n.acknowledged.Load()) })
 }

@@ -21,7 +21,8 @@ type spareNodes struct{}
 
 func (spareNodes) silence(atoll.NodeID) time.Duration { return -never }
 func (spareNodes) replaceable([]atoll.NodeID) bool    { return true }
-func (spareNodes) expendable(atoll.NodeID) bool       { return false }
+func (spareNodes) expendable(atoll.NodeID, bool) bool { return false }
+func (spareNodes) siblings(_, _ atoll.NodeID) bool    { return false }
 
 // timedAppend returns the nodes that got an entry, and how long it took.
 func timedAppend(t *testing.T, c *fakeCluster, w *Writer) ([]atoll.NodeID, time.Duration) {
@@ -93,7 +94,12 @@ func TestReplicaTimeout(t *testing.T) {
 	faults := map[string]func(*fakeNode){
 		"silent":      (*fakeNode).pause,
 		"interrupted": func(n *fakeNode) { n.fail(wire.ErrInterrupted) },
-		"busy":        func(n *fakeNode) { n.fail(atoll.ErrBusy) },
+		"appends alone": func(n *fakeNode) {
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			n.held, n.creates = make(chan struct{}), true
+		},
+		"busy": func(n *fakeNode) { n.fail(atoll.ErrBusy) },
 	}
 	for name, begin := range faults {
 		for _, limit := range []time.Duration{DefaultReplicaTimeout, time.Minute} {
@@ -134,6 +140,47 @@ func testReplicaTimeout(t *testing.T, begin func(*fakeNode), limit time.Duration
 	if nodes, _ := timedAppend(t, c, w); len(nodes) != 3 {
 		t.Errorf("the replicas are %v after the fault", nodes)
 	}
+}
+
+// A server that keeps its lease but does not answer costs one timeout, not one for each of its disks.
+func TestStalledServerWithManyDisks(t *testing.T) {
+	for _, fault := range []func(*fakeNode){(*fakeNode).pause, func(n *fakeNode) { n.fail(wire.ErrInterrupted) }} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeCluster(t, 13)
+			for id := atoll.NodeID(2); id <= 13; id++ {
+				c.editNode(id, func(n *catalog.Node) { n.Host, n.Addr = "b", "b:1" })
+				fault(c.nodes[id])
+			}
+			w := c.writer(twoReplicas)
+			defer mustClose(t, w)
+			if _, took := timedAppend(t, c, w); took < DefaultReplicaTimeout || took > DefaultReplicaTimeout+2*time.Second {
+				t.Errorf("the first write took %v", took)
+			}
+			for range 200 {
+				time.Sleep(time.Second)
+				if _, took := timedAppend(t, c, w); took > 2*time.Second {
+					t.Fatalf("a later write took %v", took)
+				}
+			}
+		})
+	}
+}
+
+// The time that the catalog takes after a broken connection is not the node's fault.
+func TestSlowCatalogCostsNoReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		c.nodes[3].delay = func(string) time.Duration { return 400 * time.Millisecond }
+		w := c.writer(nil)
+		defer mustClose(t, w)
+		mustAppend(t, w, 1, 1)
+		c.lag = func() time.Duration { return 2500 * time.Millisecond }
+		c.nodes[3].fail(wire.ErrInterrupted)
+		time.AfterFunc(time.Second, func() { c.nodes[3].fail(nil) })
+		if nodes, _ := timedAppend(t, c, w); len(nodes) != 3 {
+			t.Errorf("replicas %v", nodes)
+		}
+	})
 }
 
 // A node takes a slow one's place only if the segment keeps its hosts, racks and disk class.

@@ -138,7 +138,7 @@ func (w *Writer) create(fx effect) {
 		defer cancel()
 		err := refusal(s.nodes[fx.copy].Create(ctx, s.id, w.opts.Epoch, s.size|s.class.bits()), s.class)
 		if err == nil {
-			s.progress[fx.copy].completed(w.opts.Nodes.now())
+			s.progress[fx.copy].failed.Store(false)
 		}
 		w.tell(event{kind: evCreated, seg: s.no, copy: fx.copy, err: err})
 	})

@@ -79,10 +79,14 @@ func (v writerView) replaceable(ids []atoll.NodeID) bool {
 	return !slices.ContainsFunc(ids, func(id atoll.NodeID) bool { return covered.add(st.Nodes[id]) })
 }
 
-func (v writerView) expendable(id atoll.NodeID) bool {
+func (v writerView) siblings(a, b atoll.NodeID) bool { return v.w.opts.Nodes.siblings(a, b) }
+
+func (v writerView) expendable(id atoll.NodeID, appends bool) bool {
 	n := v.w.opts.Nodes
 	st := n.State()
-	if rec := st.Nodes[id]; !n.stalled(rec) && !n.down(rec) {
+	rec := st.Nodes[id]
+	stalls := n.stalled(rec) || appends && n.stallsAppends(rec)
+	if !stalls && !n.down(rec) && !n.givesWayFor(rec) {
 		return false
 	}
 	others := n.health(st, []atoll.NodeID{id}, Reclaim)
@@ -97,7 +101,7 @@ func (v writerView) holdsBack(s *coreSeg) bool {
 	slow, _ := st.Slow()
 	return slices.ContainsFunc(s.nodes, func(id atoll.NodeID) bool {
 		if n.stalled(st.Nodes[id]) {
-			return s.state == segReady && v.expendable(id)
+			return s.state == segReady && v.expendable(id, true)
 		}
 		if !slices.Contains(slow, id) || !v.replaceable(slow) {
 			return false

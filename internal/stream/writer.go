@@ -402,7 +402,7 @@ func (w *Writer) configure() {
 	}
 	cfg.minCopies = w.minReplicas(cfg.copies)
 	cfg.stall = w.opts.Nodes.replicaTimeout()
-	cfg.timeout = w.opts.Timeout + max(cfg.stall-DefaultReplicaTimeout, 0)
+	cfg.timeout = w.opts.Nodes.allowForStall(w.opts.Timeout)
 }
 
 func (w *Writer) now() time.Duration { return time.Since(w.start) }
@@ -664,7 +664,11 @@ func (w *Writer) do(fx effect) {
 		}
 		w.fail(fx)
 	case fxSuspect:
-		w.opts.Nodes.Suspect(fx.node, fx.err)
+		if errors.Is(fx.err, errServerStalled) {
+			w.opts.Nodes.suspectServer(fx.node, fx.err)
+		} else {
+			w.opts.Nodes.Suspect(fx.node, fx.err)
+		}
 	case fxCreate:
 		w.create(fx)
 	case fxSealNodes:

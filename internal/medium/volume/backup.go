@@ -19,7 +19,9 @@ import (
 const (
 	// shutLimit bounds how long a backup may keep writes waiting for those in
 	// flight before it gives up.
-	shutLimit = 2 * time.Second
+	shutLimit = atoll.RequestTimeout
+	// holdLimit bounds how long they then wait for the other servers of a group.
+	holdLimit = 2 * time.Second
 )
 
 // BackupOptions say what a version is called.
@@ -180,7 +182,9 @@ func shutAndLog(ctx context.Context, jobs []*job, hold func(context.Context) err
 	if firstError(jobs) == nil {
 		raiseFences(jobs)
 		if hold != nil {
-			jobs[0].err = hold(quiet)
+			held, release := context.WithTimeout(ctx, holdLimit)
+			jobs[0].err = hold(held)
+			release()
 		}
 	}
 	cancel()
