@@ -77,7 +77,7 @@ fuzz:             ## every fuzz target (or those matching FUZZ) for FUZZ_TIME, d
 docs:             ## write the generated pages of the manual again
 	$(GO) test -vet=off -run 'TestFormatsDoc|TestReferences' ./internal/lint ./cmd/atoll -rewrite
 
-# CHAOS_SEED=… draws the same faults again; CHAOS_FAULT="kill the owner" begins
+# ATOLL_SEED=… draws the same faults again; CHAOS_FAULT="kill the owner" begins
 # every round with that one, and "A+B" with both;
 # CHAOS_DISK=/mnt/x puts the data there and not on
 # tmpfs; CHAOS_LOGS=/tmp/x keeps the servers' logs there, of CHAOS_LOG_LEVEL;

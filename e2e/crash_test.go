@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // What was acknowledged as durable is there after kill -9 of the server, on a
@@ -190,8 +192,7 @@ func filesystemCrash(t *testing.T, kind string) {
 	m := &mounted{s: s, kind: kind, volume: fmt.Sprintf("e2e-%s-%x", kind, rand.Uint64()), dir: filepath.Join(s.dir, "mnt")}
 	t.Cleanup(m.crash)
 	s.create(m.volume, "1G")
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := tiertest.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	m.attach("--driver", "fuse", "--mkfs", kind, "--mount", m.dir)
 	if m.at.Mount != m.dir {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 const blockSize = 4096
@@ -35,9 +36,7 @@ type history struct {
 
 func newHistory(t *testing.T, size int64) *history {
 	t.Helper()
-	h := &history{blocks: make([]block, size/blockSize), seed: rand.Uint64()}
-	t.Logf("seed of the load: %d", h.seed)
-	return h
+	return &history{blocks: make([]block, size/blockSize), seed: tiertest.Seed(t)}
 }
 
 // load writes to a volume at random, durably, until it is stopped or meets an

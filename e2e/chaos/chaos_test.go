@@ -3,11 +3,9 @@ package chaos
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -49,13 +47,6 @@ type drill struct {
 // newDrill makes five servers, three of them controllers.
 func newDrill(t *testing.T, seed uint64) *drill {
 	t.Helper()
-	if s := os.Getenv("CHAOS_SEED"); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatalf("CHAOS_SEED: %v", err)
-		}
-	}
-	t.Logf("CHAOS_SEED=%d", seed)
 	c := newCluster(t, 5, 3)
 	redundancy := "replicas=3"
 	if seed%2 == 0 {
@@ -263,7 +254,7 @@ func TestChaos(t *testing.T) {
 	if !inWorld(t, "fio") {
 		return
 	}
-	d := newDrill(t, 1)
+	d := newDrill(t, tiertest.SeedOr(t, 1))
 	d.n.SmallMedia = 60
 	long := tiertest.FullSize()
 	if !long {
@@ -337,7 +328,7 @@ func TestLong(t *testing.T) {
 	limit, err := time.ParseDuration(os.Getenv("CHAOS_TIME"))
 	must(t, err)
 	t.Setenv("CHAOS_FOLLOW_AFTER", roamingDelay)
-	d := newDrill(t, rand.Uint64())
+	d := newDrill(t, tiertest.Seed(t))
 	moves, err := d.load.AddRoaming(t.Context(), 1)
 	must(t, err)
 	defer func() {

@@ -43,7 +43,7 @@ func TestFaultFamilies(t *testing.T) {
 		{"flip bits", 0},
 		{"small media", 0},
 	}
-	d := newDrill(t, 1)
+	d := newDrill(t, tiertest.SeedOr(t, 1))
 	d.r.Think, d.load.MinRest = 100*time.Millisecond, 400*time.Millisecond // Faults, not load, are to cause the waits.
 	d.n.SmallMedia = 30
 	d.addRegisters(t, statusLimit)

@@ -230,12 +230,7 @@ func TestMirrorAcrossHosts(t *testing.T) {
 	insist(t, east, "db", "create", database)
 	insist(t, west, append([]string{"mirror", "create", "all", "east", "--interval", "10s"}, mirrorMedia...)...)
 
-	seed := uint64(time.Now().UnixNano())
-	if s, err := strconv.ParseUint(os.Getenv("CHAOS_SEED"), 10, 64); err == nil {
-		seed = s
-	}
-	t.Logf("CHAOS_SEED=%d", seed)
-	rng := rand.New(rand.NewPCG(seed, 0))
+	rng := rand.New(rand.NewPCG(tiertest.Seed(t), 0))
 	var acked atomic.Uint64
 	stop := startWriter(t, east, &acked)
 	reaches(t, west, 1)

@@ -52,7 +52,7 @@ type volatileSite struct {
 }
 
 func newVolatileSite(t *testing.T, l *lab, fs string, lies bool) *volatileSite {
-	s := &volatileSite{t: t, dir: l.dir, rng: rand.New(rand.NewPCG(rand.Uint64(), 2))}
+	s := &volatileSite{t: t, dir: l.dir, rng: rand.New(rand.NewPCG(tiertest.Seed(t), 2))}
 	s.disk = newVolatileDisk(t, l.dir, diskBytes(fs))
 	s.disk.lies = lies
 	t.Cleanup(s.stop)

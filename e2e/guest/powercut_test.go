@@ -90,8 +90,7 @@ func TestGuestPowerCut(t *testing.T) {
 // as told; verdict gets the result of every check.
 func cutRounds(t *testing.T, l *lab, s site, fs string, cuts int, verdict func(round int, err error)) {
 	t.Helper()
-	seed := rand.Uint64() >> 16
-	t.Logf("seed %d", seed)
+	seed := tiertest.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	last := 0
 	for round := range cuts + 1 {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/gateway/blockdev"
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // powerDisk is a file system of its own for a server's data, on a volatileDisk
@@ -44,7 +45,7 @@ func noPowerDisk() string {
 // newPowerDisk makes one for the data directory of a server.
 func newPowerDisk(t *testing.T, s *server) *powerDisk {
 	t.Helper()
-	d := &powerDisk{t: t, at: s.data(), dir: filepath.Join(s.dir, "fuse"), rng: rand.New(rand.NewPCG(rand.Uint64(), 3))}
+	d := &powerDisk{t: t, at: s.data(), dir: filepath.Join(s.dir, "fuse"), rng: rand.New(rand.NewPCG(tiertest.Seed(t), 3))}
 	d.disk = newVolatileDisk(t, s.dir, powerDiskBytes)
 	for _, dir := range []string{d.at, d.dir} {
 		if err := os.Mkdir(dir, 0o700); err != nil {

@@ -474,5 +474,5 @@ func (w *world) shutdown() {
 
 // repeat tells how to run a seed again.
 func repeat(f family, seed uint64) string {
-	return fmt.Sprintf("ATOLL_SIM_SEED=%d ATOLL_SIM_FAMILY=%s go test ./internal/sim -run 'TestSeeds$' -v", seed, familyNames[f])
+	return fmt.Sprintf("ATOLL_SEED=%d ATOLL_SIM_FAMILY=%s go test ./internal/sim -run 'TestSeeds$' -v", seed, familyNames[f])
 }

@@ -19,14 +19,11 @@ func TestMain(m *testing.M) {
 }
 
 // TestSeeds runs many seeds, the first 200 and then every fifth twice. ATOLL_SIM_SEEDS sets how
-// many, ATOLL_SIM_SEED runs one of them (of ATOLL_SIM_FAMILY) and prints its
+// many, ATOLL_SEED runs one of them (of ATOLL_SIM_FAMILY) and prints its
 // trace. ATOLL_SIM_ALL goes on after a failure.
 func TestSeeds(t *testing.T) {
-	if one := os.Getenv("ATOLL_SIM_SEED"); one != "" {
-		seed, err := strconv.ParseUint(one, 0, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
+	seed, chosen := tiertest.ChosenSeed(t)
+	if chosen {
 		oneSeed(t, seed)
 		return
 	}

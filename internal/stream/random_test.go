@@ -22,7 +22,6 @@ import (
 
 var (
 	seeds = flag.Int("seeds", 25, "random histories to run")
-	first = flag.Uint64("seed", 1, "the first of them")
 )
 
 // acked is an acknowledged entry.
@@ -43,7 +42,8 @@ func TestRandom(t *testing.T) {
 	if atoll.Invariants {
 		*seeds = min(*seeds, 8)
 	}
-	for seed := *first; seed < *first+uint64(*seeds); seed++ {
+	first := tiertest.SeedOr(t, 1)
+	for seed := first; seed < first+uint64(*seeds); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { randomHistory(t, seed) })
 		})

@@ -1,5 +1,5 @@
 // Package tiertest lets a test state its tier. A test that states none is short, and is part of
-// every run.
+// every run. The package also gives tests their seeds, and limits how many run servers at a time.
 //
 // ATOLL_TIER names the highest tier that runs. Without it, "go test" runs up to the extended tier,
 // and "go test -short" the short one. ATOLL_LONG=1 means the long tier.

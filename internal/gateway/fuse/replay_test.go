@@ -182,7 +182,7 @@ func randomChange(rng *rand.Rand) func(dir string) error {
 func TestReplayAgainstLocal(t *testing.T) {
 	tiertest.Standard(t)
 	for _, lease := range []bool{true, false} {
-		c, local, seed := newCrashing(t, lease), t.TempDir(), rand.Uint64()
+		c, local, seed := newCrashing(t, lease), t.TempDir(), tiertest.Seed(t)
 		t.Logf("lease %v, seed %d", lease, seed)
 		dir, rng := c.Dir(), rand.New(rand.NewPCG(seed, 1))
 		for range 6 {

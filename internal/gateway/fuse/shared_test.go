@@ -89,8 +89,7 @@ func (both pair) through(t *testing.T, step func(mount int, dir string) error) (
 // Two writers of different files lose nothing that they have not synced.
 func TestWritersOfOwnFiles(t *testing.T) {
 	tiertest.Extended(t)
-	both, local, seed := newPair(t), t.TempDir(), rand.Uint64()
-	t.Log("seed", seed)
+	both, local, seed := newPair(t), t.TempDir(), tiertest.Seed(t)
 	var changes [2]*rand.Rand
 	for i, c := range both {
 		changes[i] = rand.New(rand.NewPCG(seed, uint64(i)))

@@ -4,10 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"os/exec"
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -113,13 +111,7 @@ func TestLikeRedis(t *testing.T) {
 	theirs := redis(t)
 	addr, _ := start(t, resp.Options{})
 	ours := dial(t, addr)
-	seed := uint64(1)
-	if s := os.Getenv("ATOLL_SEED"); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
+	seed := tiertest.SeedOr(t, 1)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	patterns := strings.FieldsFunc(strings.TrimSpace(grammar), func(r rune) bool { return r == '|' || r == '\n' })
 	const batch = 50

@@ -298,7 +298,7 @@ func TestFieldsLikeRedis(t *testing.T) {
 			all = fieldPatterns + newFieldPatterns
 		}
 		patterns := strings.FieldsFunc(all, func(r rune) bool { return r == '|' || r == '\n' })
-		seed, _ := strconv.ParseUint(os.Getenv("ATOLL_SEED"), 10, 64) // The default seed is 0.
+		seed := tiertest.SeedOr(t, 0)
 		rng := rand.New(rand.NewPCG(seed, 0))
 		listeners := []*client{dial(t, o.addr), dial(t, "127.0.0.1:"+theirs.Port)}
 		for i, c := range []*rdbtest.Client{o.Client, theirs.Client} {

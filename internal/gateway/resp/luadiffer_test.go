@@ -39,13 +39,13 @@ func TestLuaProgramsLikeRedis(t *testing.T) {
 	if tiertest.FullSize() {
 		programs = 100_000
 	}
-	seed := numberFrom(t, "ATOLL_SEED", 1)
+	seed := tiertest.SeedOr(t, 1)
 	failures := 0
 	for i := range numberFrom(t, "ATOLL_LUA_PROGRAMS", programs) {
 		if i%1000 == 0 {
 			theirs.want("+OK", "SCRIPT", "FLUSH")
 		}
-		g := luaGenerator{Rand: rand.New(rand.NewPCG(uint64(seed), uint64(i)))}
+		g := luaGenerator{Rand: rand.New(rand.NewPCG(seed, uint64(i)))}
 		program := g.program()
 		ours := primary
 		if i%2 == 1 {

@@ -172,9 +172,9 @@ func TestSequencesLikeRedis(t *testing.T) {
 	if tiertest.FullSize() {
 		total = 200_000
 	}
-	seed, failures := numberFrom(t, "ATOLL_SEED", 1), 0
+	seed, failures := tiertest.SeedOr(t, 1), 0
 	for i := range numberFrom(t, "ATOLL_COMMANDS", total) / length {
-		g := sequenceGenerator{Rand: rand.New(rand.NewPCG(uint64(seed), uint64(i)))}
+		g := sequenceGenerator{Rand: rand.New(rand.NewPCG(seed, uint64(i)))}
 		protocol, commands := g.pick("2", "3"), g.sequence(length)
 		want := theirs.runSequence(protocol, commands)
 		for server, where := range []string{"at the primary", "through another server"} {

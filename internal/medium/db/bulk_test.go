@@ -180,8 +180,7 @@ func TestBulkEqualsCommands(t *testing.T) {
 	tiertest.Standard(t)
 	for _, split := range []bool{false, true} {
 		t.Run(fmt.Sprint("split=", split), func(t *testing.T) {
-			seed := rand.Uint64()
-			t.Log("seed", seed)
+			seed := tiertest.Seed(t)
 			keys := variedKeys(rand.New(rand.NewPCG(seed, 0)))
 			fs := vfs.NewCrashableMem()
 			d, twin := openSmall(t, fs, split), openSmall(t, vfs.NewMem(), split)

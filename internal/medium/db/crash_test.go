@@ -103,8 +103,7 @@ func TestCrashAtEverySync(t *testing.T) {
 		}
 		states = append(states, state(t, twin))
 	}
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := tiertest.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	at := int64(1)
 	for ; ; at++ {

@@ -107,8 +107,7 @@ func TestKinds(t *testing.T) {
 func TestListModel(t *testing.T) {
 	tiertest.Standard(t)
 	d := openOn(t, vfs.NewMem(), db.Options{})
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := tiertest.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	var want []string
 	key := b("l")
@@ -387,8 +386,7 @@ func TestExpiry(t *testing.T) {
 // After a power cut everything acknowledged is there and units are whole.
 func TestCrash(t *testing.T) {
 	tiertest.Standard(t)
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := tiertest.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	fs := vfs.NewCrashableMem()
 	d, err := db.OpenFS(fs, db.Options{Memory: db.NewMemory(1 << 20)})

@@ -85,8 +85,7 @@ func randomUnits(rng *rand.Rand) (units []func(*db.DB) error) {
 func TestNoSpaceAtEveryWrite(t *testing.T) {
 	tiertest.Extended(t)
 	const workers = 20 // The volume retries a refused write for two seconds.
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := tiertest.Seed(t)
 	for _, units := range [][]func(*db.DB) error{story, randomUnits(rand.New(rand.NewPCG(seed, 0)))} {
 		twin := openOn(t, vfs.NewMem(), db.Options{})
 		states := []string{""}

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 func openForGaps(t *testing.T) *Tx {
@@ -24,8 +26,7 @@ func openForGaps(t *testing.T) *Tx {
 // Members are added anywhere and removed at both ends, in units of which some are rolled back. Every range of ranks and
 // of scores is that of a model.
 func TestWalksBesideGaps(t *testing.T) {
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := tiertest.Seed(t)
 	rng, tx, key := rand.New(rand.NewPCG(seed, 0)), openForGaps(t), []byte("z")
 	member := func(s Score) []byte { return fmt.Append(nil, s) }
 	model := map[Score]bool{}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // call is what a client did with a key of a kind; result is nil if nobody knows.
@@ -126,8 +127,7 @@ func (c call) on(tx *db.Tx) (string, error) {
 // All clients see one order of things, also across power cuts: what was answered
 // before one is there after it, what was not may be.
 func TestLinearizable(t *testing.T) {
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := tiertest.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	var mu sync.Mutex
 	var history []porcupine.Operation

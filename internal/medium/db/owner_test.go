@@ -41,8 +41,7 @@ func own(t *testing.T, c *mediumtest.Cluster, name string, id atoll.MediumID) (*
 // order of things.
 func TestOwnersComeAndGo(t *testing.T) {
 	tiertest.Extended(t)
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := tiertest.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	c := mediumtest.NewCluster(t, 3)
 	defer c.Close()

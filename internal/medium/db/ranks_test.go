@@ -17,8 +17,7 @@ import (
 func TestRanks(t *testing.T) {
 	tiertest.Standard(t)
 	d := openOn(t, vfs.NewMem(), db.Options{})
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := tiertest.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	type member struct {
 		score float64

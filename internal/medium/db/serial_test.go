@@ -140,8 +140,7 @@ func drawStep(rng *rand.Rand, kind db.Kind) step {
 // at the moment of the commit, on a twin of the database.
 func TestSerializable(t *testing.T) {
 	tiertest.Standard(t)
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := tiertest.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for _, split := range []bool{false, true} {
 		d, twin := openOn(t, vfs.NewMem(), db.Options{Split: split}), openOn(t, vfs.NewMem(), db.Options{Split: split})

@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"flag"
 	"math/rand/v2"
 	"testing"
 
@@ -9,18 +8,17 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-var seedFlag = flag.Uint64("seed", 0, "run only this seed")
-
 // seeds calls fn for n seeds, or the one asked for.
 func seeds(t *testing.T, n uint64, fn func(t *testing.T, seed uint64)) {
-	if *seedFlag != 0 {
-		fn(t, *seedFlag)
+	seed, chosen := tiertest.ChosenSeed(t)
+	if chosen {
+		fn(t, seed)
 		return
 	}
 	for s := uint64(1); s <= n; s++ {
 		fn(t, s)
 		if t.Failed() {
-			t.Fatalf("repeat with -seed=%d", s)
+			t.Fatalf("repeat with ATOLL_SEED=%d", s)
 		}
 	}
 }

@@ -1,0 +1,133 @@
+package tiertest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// SlotsVariable names a directory with one file "slot.N" for each test that may run servers at a time.
+// scripts/test.sh makes one for each run. Without it there is no limit.
+const SlotsVariable = "ATOLL_CLUSTER_SLOTS"
+
+const (
+	// maxSlotWait ends a deadlock: a test can hold a slot while it waits in t.Parallel for tests that need one.
+	maxSlotWait = 2 * time.Minute
+	slotPoll    = 20 * time.Millisecond
+)
+
+// runSlots reads its variable before the tests begin, so that "go test" can reuse results of another run.
+var runSlots = &slots{dir: os.Getenv(SlotsVariable)}
+
+// Cluster waits until the run has a free slot for a test that starts servers, and keeps it until the test ends.
+// A test's further clusters and its subtests share that slot. Call it after t.Parallel.
+func Cluster(t testing.TB) {
+	t.Helper()
+	runSlots.hold(t, runSlots.holderOf(t.Name()))
+}
+
+// OwnCluster is Cluster for a subtest that needs a slot beside its siblings. Its parent must hold none.
+func OwnCluster(t testing.TB) {
+	t.Helper()
+	runSlots.hold(t, t.Name())
+}
+
+// slots is a semaphore across processes. A slot is a file lock, so a process that dies releases it.
+type slots struct {
+	dir     string
+	holders sync.Map // It maps a test's name to its *holder.
+}
+
+// holder counts the users of one test's slot.
+type holder struct {
+	sync.Mutex
+	users int
+	slot  *os.File // It is nil after a wait in vain.
+}
+
+// holderOf returns the nearest enclosing test that has its own slot, or else the top-level test.
+func (s *slots) holderOf(name string) string {
+	for {
+		_, holds := s.holders.Load(name)
+		slash := strings.LastIndex(name, "/")
+		if holds || slash < 0 {
+			return name
+		}
+		name = name[:slash]
+	}
+}
+
+func (s *slots) hold(t testing.TB, name string) {
+	t.Helper()
+	if s.dir == "" {
+		return
+	}
+	entry, _ := s.holders.LoadOrStore(name, new(holder))
+	h := entry.(*holder)
+	h.Lock()
+	defer h.Unlock()
+	if h.users == 0 {
+		begun := time.Now()
+		slot, err := s.acquire()
+		if err != nil && !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("%s: %v", SlotsVariable, err)
+		}
+		h.slot = slot
+		t.Logf("waited %.1f s for a cluster slot", time.Since(begun).Seconds())
+	}
+	h.users++
+	t.Cleanup(h.release)
+}
+
+func (h *holder) release() {
+	h.Lock()
+	defer h.Unlock()
+	h.users--
+	if h.users == 0 && h.slot != nil {
+		h.slot.Close()
+	}
+}
+
+// acquire locks the directory first, so that a process cannot take back a slot for which another waits.
+func (s *slots) acquire() (*os.File, error) {
+	files, err := filepath.Glob(filepath.Join(s.dir, "slot.*"))
+	if err != nil || len(files) == 0 {
+		return nil, fmt.Errorf("%s has no slots", s.dir)
+	}
+	deadline := time.Now().Add(maxSlotWait)
+	queue, err := lockAny(deadline, s.dir)
+	if err != nil {
+		return nil, err
+	}
+	defer queue.Close()
+	return lockAny(deadline, files...)
+}
+
+// lockAny waits for the lock of one of the files. Closing the result releases it.
+func lockAny(deadline time.Time, paths ...string) (*os.File, error) {
+	for time.Now().Before(deadline) {
+		for _, path := range paths {
+			f, err := os.Open(path)
+			if err != nil {
+				return nil, err
+			}
+			err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+			if err == nil {
+				return f, nil
+			}
+			f.Close()
+			if !errors.Is(err, syscall.EWOULDBLOCK) {
+				return nil, fmt.Errorf("lock %s: %w", path, err)
+			}
+		}
+		time.Sleep(slotPoll)
+	}
+	return nil, context.DeadlineExceeded
+}
