@@ -21,6 +21,9 @@ func releases(t *testing.T) []string {
 	return strings.Fields(string(text))
 }
 
+// firstOfLevel6 is the index of 0.3.0 among the releases. It is the first with buckets and rules for copies.
+const firstOfLevel6 = 2
+
 // releasedProgram returns the binary of the first release.
 func releasedProgram(t *testing.T) string { return programOf(t, releases(t)[0]) }
 
@@ -44,6 +47,7 @@ type stored struct {
 	volumes   map[string][]byte // The key is NAME[@VERSION].
 	files     map[string][]byte // The key is NAME[@VERSION]:/PATH.
 	replies   map[string]string // The key is the input for redis-cli.
+	buckets   *storedBuckets    // It is nil if the release has none.
 }
 
 func noise(seed byte, n int) []byte {
@@ -137,6 +141,9 @@ func (s *stored) change(round byte) {
 		s.t.Fatalf("SET: %s", got)
 	}
 	s.replies["GET text"] = text
+	if s.buckets != nil {
+		s.buckets.put("2026/"+text, noise(40+round, 100<<10))
+	}
 }
 
 func (s *stored) verify(when string) {
@@ -166,14 +173,17 @@ func (s *stored) verify(when string) {
 			s.t.Errorf("%s: alice with %q at %s: exit code %d: %s", when, c.password, c.volume, r.code, r.err)
 		}
 	}
+	if s.buckets != nil {
+		s.buckets.verify(when)
+	}
 	s.atoll("check", "--read")
 	s.atoll("fs", "check", "files")
 	s.atoll("db", "check", "db0")
 }
 
 // A data directory that the released program left by SIGKILL opens whole, with
-// every kind of medium, versions, clones, erasure coding, the trash and users.
-// The last release opens it again before the upgrade is finalized. Afterwards each refuses it and does no harm.
+// every kind of medium, versions, clones, erasure coding, the trash, users, buckets and access keys.
+// The release opens it again before the upgrade is finalized. Afterwards it refuses and does no harm.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
 	need(t, "redis-cli", "git")
@@ -182,16 +192,20 @@ func TestReleasedData(t *testing.T) {
 			if i > 0 { // "make test" builds only the first release.
 				tiertest.Extended(t)
 			}
-			testReleasedData(t, programOf(t, commit), i == len(releases(t))-1)
+			testReleasedData(t, programOf(t, commit), i >= firstOfLevel6)
 		})
 	}
 }
 
-func testReleasedData(t *testing.T, released string, goBack bool) {
+func testReleasedData(t *testing.T, released string, hasBuckets bool) {
 	port := strconv.Itoa(freePorts(t, 1))
 	s := &stored{
 		server: newServer(t, "--redis", "127.0.0.1:"+port, "--disk-limit", "1G"), redisPort: port,
 		volumes: map[string][]byte{}, files: map[string][]byte{}, replies: map[string]string{},
+	}
+	if hasBuckets {
+		s.buckets = &storedBuckets{server: s.server, addr: fmt.Sprint("127.0.0.1:", freePorts(t, 1)), objects: map[string][]byte{}}
+		s.args = append(s.args, "--s3", s.buckets.addr)
 	}
 	s.program = released
 	s.start()
@@ -202,29 +216,33 @@ func testReleasedData(t *testing.T, released string, goBack bool) {
 	s.fillVolumes()
 	s.fillFiles()
 	s.fillDatabases()
+	if hasBuckets {
+		s.buckets.fill()
+	}
 	s.change(1)
 	s.kill()
 
 	s.program = atollPath
 	s.start()
 	s.atoll("trash", "restore", "trashed")
+	if hasBuckets {
+		s.buckets.completeUpload()
+	}
 	s.verify("after the upgrade")
 	s.change(2)
 	s.kill()
 	s.start()
 	s.verify("after a crash of this program")
 
-	if goBack {
-		s.change(3)
-		s.kill()
-		s.program = released
-		s.start()
-		s.verify("after going back")
-		s.change(4)
-		s.stop()
-		s.program = atollPath
-		s.start()
-	}
+	s.change(3)
+	s.kill()
+	s.program = released
+	s.start()
+	s.verify("after going back")
+	s.change(4)
+	s.stop()
+	s.program = atollPath
+	s.start()
 
 	s.finalize()
 	if got := s.redis("HSETEX timed EXAT 9999999999 FIELDS 1 f v"); got != "1" {

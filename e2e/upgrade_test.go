@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -328,11 +329,11 @@ func (u *upgrade) restart(server int, program string) {
 	u.healthy(s, upgradeServers)
 }
 
-// refusesRule checks that a rule is refused with the advice.
-func (u *upgrade) refusesRule(store, advice string) {
+// advises checks that a command was refused with the advice.
+func (u *upgrade) advises(r result, advice string) {
 	u.t.Helper()
-	if r := u.addRule(store); !strings.Contains(strings.Join(strings.Fields(r.err), " "), advice) {
-		u.t.Errorf("a rule before the upgrade is finalized: exit code %d: %s", r.code, r.err)
+	if r.code == 0 || !strings.Contains(strings.Join(strings.Fields(r.err), " "), advice) {
+		u.t.Errorf("want a refusal with %q, got exit code %d: %s", advice, r.code, r.err)
 	}
 }
 
@@ -353,7 +354,7 @@ func (u *upgrade) goBackAndForth(released string) {
 		if r.code == 0 {
 			u.t.Fatalf("finalize while an older server is stopped: %s", r.out)
 		}
-		return strings.Contains(r.err, "host1 (not running)")
+		return regexp.MustCompile(`host1\s+\([^)]*not\s+running\)`).MatchString(r.err)
 	})
 	u.all[0].start()
 	u.healthy(u.all[0], upgradeServers)
@@ -368,7 +369,7 @@ func (u *upgrade) goBackAndForth(released string) {
 }
 
 // A cluster of the released program is upgraded one server at a time and finalized, while clients
-// at every server write to a volume, a file system and a database. With the last release, it goes
+// at every server write to a volume, a file system and a database. It also goes
 // back and is upgraded again before that. In each mixed state of the first upgrade both releases
 // are the primary once, and each server is the primary when it stops. No acknowledged write is
 // lost, users keep their permissions, and the HTTP routes answer as before.
@@ -376,13 +377,16 @@ func TestRollingUpgrade(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
 	need(t, "git")
-	all := releases(t)
-	for i, commit := range all {
-		t.Run(commit[:7], func(t *testing.T) { testRollingUpgrade(t, programOf(t, commit), i == len(all)-1) })
+	for i, commit := range releases(t) {
+		t.Run(commit[:7], func(t *testing.T) {
+			t.Parallel()
+			tiertest.OwnCluster(t)
+			testRollingUpgrade(t, programOf(t, commit), i >= firstOfLevel6)
+		})
 	}
 }
 
-func testRollingUpgrade(t *testing.T, released string, goBack bool) {
+func testRollingUpgrade(t *testing.T, released string, hasRules bool) {
 	u := newUpgrade(t, released)
 	ctx, stop := context.WithCancel(t.Context())
 	var load sync.WaitGroup
@@ -399,18 +403,22 @@ func testRollingUpgrade(t *testing.T, released string, goBack bool) {
 
 	u.serveFrom(0)
 	before, store := routes(t, u.all[0]), tempDir(t)
+	tooNew := func() result { return u.addRule(store) }
+	if hasRules {
+		tooNew = func() result { return u.all[0].try("cluster", "finalize") }
+	}
 	for i := range u.all {
 		u.restart(i, atollPath)
 		u.serveFrom(i)
 		if i+1 < upgradeServers {
 			u.serveFrom(i + 1)
-			u.refusesRule(store, fmt.Sprintf("upgrade host%d (", i+2))
+			u.advises(tooNew(), fmt.Sprintf("upgrade host%d (", i+2))
 		}
 	}
-	u.refusesRule(store, "all servers are upgraded")
-	if goBack {
-		u.goBackAndForth(released)
+	if !hasRules {
+		u.advises(tooNew(), "all servers are upgraded")
 	}
+	u.goBackAndForth(released)
 	u.all[0].finalize()
 	if r := u.addRule(store); r.code != 0 {
 		t.Fatalf("a rule after the upgrade: %s", r.err)

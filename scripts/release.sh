@@ -4,17 +4,21 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 commit=${1:-$(tail -n 1 scripts/released-commit)}
+commit=$(grep -m 1 "^$commit" scripts/released-commit || echo "$commit")
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/atoll/$commit
+mkdir -p "$cache"
+exec 9<"$cache"
+flock -w 1800 9 # Another caller may be building it.
 if [ ! -x "$cache/atoll" ]; then
   if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
     echo "commit $commit is not in this checkout's history; get it with: git fetch --unshallow" >&2
     exit 3
   fi
-  mkdir -p "$cache"
-  src=$(mktemp -d "$cache/src.XXXXXX")
+  src=$cache/src # With a fixed path, Go's cache keeps the work of an interrupted build.
+  mkdir -p "$src"
   trap 'rm -rf "$src"' EXIT
   git archive "$commit" | tar -x -C "$src"
-  (cd "$src" && CGO_ENABLED=0 ${GO:-go} build -buildvcs=false -o atoll ./cmd/atoll) >&2
+  (cd "$src" && GOGC=400 CGO_ENABLED=0 ${GO:-go} build -buildvcs=false -gcflags=./...=-dwarf=false -ldflags=-w -o atoll ./cmd/atoll) >&2
   mv "$src/atoll" "$cache/atoll"
 fi
 echo "$cache/atoll"
