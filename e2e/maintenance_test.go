@@ -10,7 +10,7 @@ import (
 )
 
 // Each host in turn goes into maintenance and is down for longer than repair-after, under load. Clients see
-// no error and no replica is replaced. A maintenance that runs out ends by itself, and repair then begins.
+// no error and nothing is copied. A maintenance that runs out ends by itself, and repair then begins.
 func TestRollingRebootCopiesNothing(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
@@ -22,20 +22,14 @@ func TestRollingRebootCopiesNothing(t *testing.T) {
 	hosts := c.all
 	client := c.join("gateway", "--follow-after", "0")
 	c.healthy(client, len(hosts))
-	before := client.atoll("events", "--kind", "move")
 	client.create("idle", "4M")
 	client.writeVolume("idle", 0, noise(1, 4<<20))
 	h := newHistory(t, 16<<20)
 	l := startLoad(h, false, dialer(client.create("disk", "16M")))
+	c.healthy(client, len(hosts)) // The copysets from before the third node joined are complete now.
+	eventually(t, "the cluster can spare a host", func() bool { return client.try("host", "maintenance", "host1", "--dry-run").code == 0 })
 	moves := func() string { return client.atoll("events", "--kind", "move") }
-	// On a starved machine a writer gives up on slow nodes, and what it writes then gets its third replica later.
-	wantNoCopies := func(s *server) {
-		t.Helper()
-		copied, since := metrics(t, s, "atoll_heal_bytes_total"), strings.TrimPrefix(moves(), before)
-		if strings.Contains(since, "replacing node") || copied != "atoll_heal_bytes_total 0" && !strings.Contains(since, "(short)") {
-			t.Errorf("data was copied: %s\n%s", copied, since)
-		}
-	}
+	before := moves()
 
 	for i, s := range hosts {
 		name := fmt.Sprint("host", i+1)
@@ -52,7 +46,7 @@ func TestRollingRebootCopiesNothing(t *testing.T) {
 			client.refuses(6, "no quorum", "host", "maintenance", "host2")
 			client.mentions("host host1 is in maintenance", "status")
 		}
-		wantNoCopies(s)
+		wantNoCopies(t, s)
 		s.stop()
 		c.awaitUp(client, len(hosts)-1)
 		time.Sleep(repairAfter + 2*time.Second) // The test is about what does not happen in this time.
@@ -61,7 +55,10 @@ func TestRollingRebootCopiesNothing(t *testing.T) {
 		client.atoll("host", "resume", name)
 	}
 	for _, s := range hosts {
-		wantNoCopies(s)
+		wantNoCopies(t, s)
+	}
+	if after := moves(); after != before {
+		t.Errorf("replicas were moved:\n%s", strings.TrimPrefix(after, before))
 	}
 
 	client.atoll("host", "maintenance", "host4", "--for", "2s", "--force")
@@ -74,4 +71,11 @@ func TestRollingRebootCopiesNothing(t *testing.T) {
 	conn := dial(t, client.uri("disk"))
 	defer conn.Close()
 	h.verify(t, conn)
+}
+
+func wantNoCopies(t *testing.T, s *server) {
+	t.Helper()
+	if got := metrics(t, s, "atoll_heal_bytes_total"); got != "atoll_heal_bytes_total 0" {
+		t.Errorf("the server on %s has copied data: %s", s.api(), got)
+	}
 }
