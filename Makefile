@@ -8,7 +8,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 PREFIX  ?= /usr/local
 export CGO_ENABLED ?= 0
 
-.PHONY: build clients demo test test-short test-extended test-long compile compile-race race fuzz docs chaos chaos-devices chaos-mirror suites suites-redis suites-s3 suites-k8s lint bench bench-files generate packages man clean
+.PHONY: build clients demo test test-short test-rules test-extended test-long first-release releases compile compile-race race fuzz docs chaos chaos-devices chaos-mirror suites suites-redis suites-s3 suites-k8s lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
@@ -46,15 +46,17 @@ packages:         ## Debian packages that the tests use (needs root)
 	@bash scripts/packages.sh
 
 test:             ## the short and standard tests
-	@$(MAKE) --no-print-directory -j 2 packages compile
+	@$(MAKE) --no-print-directory -j 2 packages first-release
 	@GO=$(GO) bash scripts/test.sh
 
 test-short:       ## the quick tests; installs nothing
 	@GO=$(GO) bash scripts/test.sh short
 
+test-rules:       ## the repository's own rules: layers, released interfaces, and the manual's names and references
+	@GO=$(GO) bash scripts/test.sh standard ./internal/lint ./cmd/atoll
+
 test-extended:    ## what CI runs after "test": clusters, upgrades, power cuts and a short chaos (needs root)
-	@ATOLL_TIER=extended bash scripts/packages.sh
-	@GO=$(GO) bash scripts/release.sh >/dev/null || [ $$? = 3 ]
+	@ATOLL_TIER=extended $(MAKE) --no-print-directory -j 2 packages releases
 	@GO=$(GO) bash scripts/test.sh extended
 
 test-long:        ## every test at its full size
@@ -63,13 +65,18 @@ test-long:        ## every test at its full size
 
 compile:          # what the tests need, while packages are installed; "build" shares nothing with them
 	GOGC=400 $(GO) build ./...
+
+first-release: compile
 	@GO=$(GO) bash scripts/release.sh $$(head -n 1 scripts/released-commit) >/dev/null || [ $$? = 3 ]
+
+releases:         # the programs of all releases, in the user's cache
+	@for commit in $$(tac scripts/released-commit); do GO=$(GO) bash scripts/release.sh $$commit >/dev/null || [ $$? = 3 ] || exit; done
 
 compile-race:     # what "race" links
 	@GOGC=400 CGO_ENABLED=1 $(GO) list -race -test -export $(or $(RACE),. ./cbd ./cmd/... ./internal/... ./mimei) >/dev/null
 
 race: compile-race ## the quick tests under the race detector, of all packages or those in RACE (needs a C compiler)
-	@GO=$(GO) RACE='$(RACE)' bash scripts/test.sh race
+	@GO=$(GO) bash scripts/test.sh race $(RACE)
 
 fuzz:             ## every fuzz target (or those matching FUZZ) for FUZZ_TIME, default 20s
 	@GO=$(GO) bash scripts/fuzz.sh

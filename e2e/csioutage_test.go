@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -71,12 +72,25 @@ func (a *appender) goesOn() {
 // A pod on a shared file system waits, however a server's restart goes wrong.
 func TestCSIOutages(t *testing.T) {
 	tiertest.Extended(t)
+	t.Parallel()
 	needRoot(t)
 	needResend(t)
 	need(t, "flock")
 	if !isolated(t) {
 		return
 	}
+	// A long outage is minutes of waiting, so each has a cluster of its own.
+	long := []string{"long-without-catalog", "long-without-server"}
+	for _, name := range long {
+		t.Run(name, func(t *testing.T) { testCSIOutages(t, func(outage string) bool { return outage == name }) })
+	}
+	t.Run("short", func(t *testing.T) {
+		testCSIOutages(t, func(outage string) bool { return !slices.Contains(long, outage) })
+	})
+}
+
+func testCSIOutages(t *testing.T, selected func(outage string) bool) {
+	t.Parallel()
 	c := &cluster{t: t}
 	catalog := startServer(t, "--host", "host1")
 	c.all = append(c.all, catalog)
@@ -116,6 +130,9 @@ func TestCSIOutages(t *testing.T) {
 			primary.start()
 		},
 	} {
+		if !selected(name) {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			claim := node.claim(t, name, "shared", 64, "")
 			pod := startAppender(t, claim.use())

@@ -16,6 +16,7 @@ import (
 
 // The tour does the main job on real data by itself and leaves nothing.
 func TestDemoTour(t *testing.T) {
+	tiertest.Cluster(t)
 	dir := tempDir(t)
 	port := freePorts(t, 4)
 	sh := fmt.Sprintf("cd %s && exec %s demo --script tour --rm --listen 127.0.0.1:%d --nbd 127.0.0.1:%d", dir, atollPath, port, port+3)

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // isolatedVariable names the program under test to a test process that another has started.
@@ -36,12 +38,13 @@ func isolatedWith(t *testing.T, cloneFlags uintptr) bool {
 		return true
 	}
 	must(t, touchSources())
+	tiertest.Cluster(t)
 	pattern := "^" + t.Name() + "$"
 	if _, subtests, ok := strings.Cut(flag.Lookup("test.run").Value.String(), "/"); ok {
 		pattern += "/" + subtests
 	}
-	cmd := exec.Command("/proc/self/exe", "-test.v", "-test.timeout=15m", "-test.run="+pattern)
-	cmd.Env = append(os.Environ(), isolatedVariable+"="+atollPath)
+	cmd := exec.Command("/proc/self/exe", "-test.v", "-test.parallel=3", "-test.timeout=15m", "-test.run="+pattern)
+	cmd.Env = append(os.Environ(), isolatedVariable+"="+atollPath, tiertest.SlotsVariable+"=")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWPID | cloneFlags}
 	var output syncBuffer
 	cmd.Stdout, cmd.Stderr = &output, &output

@@ -22,7 +22,7 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// atollPath is the program under test, built once.
+// atollPath is the program under test, built once or copied from ATOLL_BINARY.
 var atollPath string
 
 func TestMain(m *testing.M) {
@@ -56,7 +56,11 @@ func runAll(m *testing.M) int {
 			return 1
 		}
 	}
-	build := exec.Command("go", "build", "-o", atollPath, "../cmd/atoll")
+	build := exec.Command("go", "build", "-ldflags=-w", "-o", atollPath, "../cmd/atoll")
+	built := os.Getenv("ATOLL_BINARY")
+	if built != "" {
+		build = exec.Command("cp", built, atollPath)
+	}
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		fmt.Fprintf(os.Stderr, "build the program: %v\n%s", err, out)
@@ -239,6 +243,7 @@ const listenArg = 4
 // newServer describes a server with a data directory and ports of its own.
 func newServer(t *testing.T, args ...string) *server {
 	t.Helper()
+	tiertest.Cluster(t)
 	dir := tempDir(t)
 	port := freePorts(t, 4)
 	s := &server{t: t, program: atollPath, dir: dir, data: filepath.Join(dir, "d"), port: port, nbd: fmt.Sprintf("127.0.0.1:%d", port+3), log: &syncBuffer{}}
@@ -451,7 +456,8 @@ func eventually(t *testing.T, what string, ok func() bool) time.Duration {
 		if time.Since(begin) > patience {
 			t.Fatalf("not within %v: %s", patience, what)
 		}
-		time.Sleep(50 * time.Millisecond)
+		// Most conditions run a command, so a long wait would keep a processor busy.
+		time.Sleep(min(50*time.Millisecond+time.Since(begin)/10, 250*time.Millisecond))
 	}
 	return time.Since(begin)
 }

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 var (
@@ -51,6 +53,7 @@ func TestManual(t *testing.T) {
 }
 
 func followPage(t *testing.T, page string, root bool) {
+	tiertest.Cluster(t)
 	need(t, "bash", "redis-cli", "nbdcopy", "fusermount3")
 	if root {
 		needRoot(t)

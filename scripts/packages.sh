@@ -48,6 +48,9 @@ fi
 echo "installing: ${left[*]}"
 export DEBIAN_FRONTEND=noninteractive
 apt=(timeout 600 apt-get -qq -o DPkg::Lock::Timeout=120 -o Acquire::Retries=3 -o Acquire::http::Timeout=30)
+# A machine with an empty /boot does not start this kernel, and the tests' guests bring their own initramfs.
+if [ -z "$(ls -A /boot 2>/dev/null)" ]; then export INITRD=No; fi
+[ -z "${CI:-}" ] || apt+=(-o DPkg::Options::=--force-unsafe-io) # That machine need not survive a power cut.
 dpkg --configure -a >/dev/null || true # what an interrupted run has left
 for pause in 5 20 60 0; do
   # Packages may still come from lists that are there when no new ones can be had.

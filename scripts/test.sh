@@ -1,10 +1,14 @@
 #!/usr/bin/env bash
 # Runs the tests of a tier (see internal/tiertest): "short", "standard" (the default, with the short
 # ones), "extended" (those alone), "long" (all, at full size), or "race" (the short ones under the
-# race detector). TEST_EVENTS names a file that gets the output of "go test -json".
+# race detector). Further arguments select packages. TEST_EVENTS names a file that gets the output
+# of "go test -json". TEST_CLUSTERS is how many tests may run servers at a time, in all packages.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 go=${GO:-go}
+tier=${1:-standard}
+packages=("${@:2}")
+export CGO_ENABLED=${CGO_ENABLED:-0}
 # Clients in tests must not find a cluster of whoever runs them.
 unset ATOLL_SERVER ATOLL_RUNTIME_DIR ATOLL_TOKEN ATOLL_TOKEN_FILE ATOLL_USER ATOLL_PASSWORD ATOLL_PASSWORD_FILE ATOLL_CA_FILE
 # The tests write a few GiB, and storage nodes refuse new data on a disk that is
@@ -16,64 +20,86 @@ for dir in "${TMPDIR:-/tmp}" /tmp /var/tmp /dev/shm; do
   fi
 done
 
-status=0
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+chmod 755 "$work" # Some tests run the program as a plain user.
+$go build -o "$work/runtests" ./scripts/runtests
+export ATOLL_CLUSTER_SLOTS=$work
+for slot in $(seq "${TEST_CLUSTERS:-5}"); do touch "$work/slot.$slot"; done
 
-# run is "go test". Vetting is left to "make lint".
-run() { $go test -json -vet=off "$@" </dev/null || status=1; }
+# run is "go test". Its first argument has the flags that a repetition needs too; it adds them and the
+# variables to each event, for the report. Compilers and linkers yield to running tests. Vetting is
+# left to "make lint".
+run() {
+  local flags name command=
+  read -ra flags <<<"$1"
+  for name in ATOLL_SEED ATOLL_TIER ATOLL_LONG ATOLL_ENCRYPTED CGO_ENABLED; do
+    command+=${!name:+$name=${!name} }
+  done
+  command+="go test -count=1 $1"
+  $go test -json -vet=off -toolexec 'nice env GOGC=400' "${flags[@]}" "${@:2}" </dev/null |
+    stdbuf -oL sed "s|^{|{\"Command\":\"$command\",|" || touch "$work/failed"
+}
 
 # short runs what is quick. Flags are passed on.
 short() {
-  local packages
-  mapfile -t packages < <($go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -Ev '/(e2e|internal/sim)(/|$)')
-  packages=(./internal/server "${packages[@]}")
-  [ -z "${RACE:-}" ] || read -ra packages <<<"$RACE"
-  run -short -timeout 15m "$@" "${packages[@]}"
+  if [ ${#packages[@]} -eq 0 ]; then
+    mapfile -t packages < <($go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -Ev '/(e2e|internal/sim)(/|$)')
+    packages=(./internal/server "${packages[@]}")
+  fi
+  run "-short -timeout 15m${*:+ $*}" -p 3 "${packages[@]}"
 }
 
-# all runs every package. Flags are passed on.
+# all takes a timeout, and how many packages run at a time. Tests of servers wait half of their time,
+# for leases and restarts, so more run than there are cores. The longest come first, so that none is
+# left to run alone.
 all() {
-  # Tests of the real binary wait half of their time, for leases and restarts: so
-  # more of them at a time than there are cores. The longest come first, so that
-  # none is left to run alone.
-  run -p 2 -parallel 4 "$@" ./e2e/... ./internal/sim ./internal/server ./...
+  [ ${#packages[@]} -gt 0 ] || packages=(./e2e/... ./internal/sim ./internal/server ./...)
+  run "-timeout $1" -p "$2" -parallel 4 "${packages[@]}"
 }
 
 # known_bugs runs the simulation with known protocol bugs switched on; it must find each.
-known_bugs() { run -timeout 30m -tags atollbugs -run TestKnownBugs ./internal/sim; }
+known_bugs() { run '-timeout 40m -tags atollbugs' -run TestKnownBugs ./internal/sim; }
 
-# in_turn reads lines of a package and its tests, and runs one line after the other.
-in_turn() {
+# in_lanes reads lines of a package and its tests, and runs the given number of lines at a time.
+in_lanes() {
   local package tests
   while read -r package tests; do
-    run -parallel 3 -timeout 40m -run "^(${tests// /|})\$" "$package"
+    while [ "$(jobs -pr | wc -l)" -ge "$1" ]; do wait -n || true; done
+    run '-timeout 40m' -parallel 4 -run "^(${tests// /|})\$" "$package" &
   done
-  return $status
+  wait
 }
 
-# extended runs the other packages beside e2e, whose first tests mostly wait. Each chaos test then
-# has the machine and a process to itself.
+# extended runs the other packages beside e2e, which takes longest. The tests with hosts in namespaces
+# then have the machine to themselves. The simulation's clock is virtual, so it gets what they leave idle.
 extended() {
-  local list e2e
-  list=$($go run ./scripts/runtests extended)
-  grep '^./e2e ' <<<"$list" | in_turn &
-  e2e=$!
-  grep -Ev '^./e2e(/chaos)? ' <<<"$list" | sort -r | in_turn || status=1
-  known_bugs
-  wait $e2e || status=1
-  awk '$1 == "./e2e/chaos" { for (i = 2; i <= NF; i++) print $1, $i }' <<<"$list" | in_turn || status=1
+  local alone='^./e2e/(chaos|rig)$' list=$work/extended
+  "$work/runtests" extended | awk -v only=" ${packages[*]} " 'only == "  " || index(only, " " $1 " ")' >"$list"
+  if grep -q '^./e2e' "$list"; then # These tests would each link the program.
+    $go build -ldflags=-w -o "$work/atoll" ./cmd/atoll
+    export ATOLL_BINARY=${ATOLL_BINARY:-$work/atoll} CHAOS_PROGRAM=${CHAOS_PROGRAM:-$work/atoll}
+  fi
+  {
+    awk '$1 == "./e2e"' "$list"
+    awk -v alone="$alone" '$1 != "./e2e" && $1 !~ alone' "$list" | sort -r
+  } | in_lanes 3
+  if [ ${#packages[@]} -eq 0 ]; then go="chrt --idle 0 $go" known_bugs & fi
+  awk -v alone="$alone" '$1 ~ alone' "$list" | in_lanes 1
+  wait
 }
 
 {
-  case ${1:-standard} in
-  short) short -p 3 ;;
-  race) CGO_ENABLED=1 short -race -p 2 ;;
-  standard | all) ATOLL_TIER=standard all -timeout 40m ;;
+  case $tier in
+  short) short ;;
+  race) CGO_ENABLED=1 short -race ;;
+  standard | all) ATOLL_TIER=standard all 40m 3 ;;
   extended) ATOLL_TIER=extended extended ;;
-  long) ATOLL_LONG=1 all -timeout 3h && known_bugs ;;
+  long) ATOLL_LONG=1 all 3h 2 && known_bugs ;;
   *)
-    echo "usage: $0 [short|standard|extended|long|race]" >&2
+    echo "usage: $0 [short|standard|extended|long|race] [PACKAGE...]" >&2
     exit 2
     ;;
   esac
-  exit $status
-} | tee -a "${TEST_EVENTS:-/dev/null}" | $go run ./scripts/runtests report
+} | tee -a "${TEST_EVENTS:-/dev/null}" | "$work/runtests" report
+[ ! -e "$work/failed" ]

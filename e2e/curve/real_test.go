@@ -30,6 +30,7 @@ import (
 	curvecli "github.com/atollstore/atoll/internal/cli/curve"
 	"github.com/atollstore/atoll/internal/host/hosttest"
 	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // asProgram in the environment makes the test's program behave like atoll.
@@ -80,6 +81,7 @@ func machine(t *testing.T, args ...string) []string {
 // boot starts a server that ends with the test, or before.
 func boot(t *testing.T, args []string) *server.Server {
 	t.Helper()
+	tiertest.Cluster(t)
 	fs := pflag.NewFlagSet("server", pflag.ContinueOnError)
 	server.AddFlags(fs)
 	if err := fs.Parse(args); err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // patience bounds the wait for what must happen eventually, also on a loaded machine.
@@ -66,6 +67,7 @@ type server struct {
 }
 
 func startCluster(t *testing.T) *cluster {
+	tiertest.Cluster(t)
 	dir, err := os.MkdirTemp("", "agw-") // The path must be short enough for a socket.
 	if err != nil {
 		t.Fatal(err)
@@ -99,7 +101,7 @@ func build(t *testing.T, dir string) string {
 		}
 	}
 	program := filepath.Join(dir, "atoll")
-	cmd := exec.Command("go", "build", "-o", program, "../../cmd/atoll")
+	cmd := exec.Command("go", "build", "-ldflags=-w", "-o", program, "../../cmd/atoll")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build the program: %v\n%s", err, out)

@@ -114,6 +114,7 @@ func needLab(t *testing.T) *lab {
 	if theLab.skip != "" {
 		t.Skip(theLab.skip)
 	}
+	tiertest.Cluster(t)
 	return &theLab
 }
 

@@ -21,7 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-var program = flag.String("program", "", "run this atoll instead of building one")
+var program = flag.String("program", os.Getenv("ATOLL_BINARY"), "run this atoll instead of building one")
 
 var makesMachines = regexp.MustCompile(`<!-- run: (cluster|.* machine) `)
 
@@ -96,6 +96,7 @@ func TestExamples(t *testing.T) {
 			turn <- struct{}{}
 			defer func() { <-turn }()
 			t.Run(filepath.Base(name), func(t *testing.T) {
+				tiertest.OwnCluster(t)
 				sh := startShell(t, bin)
 				sh.provide(t, string(text))
 				for _, s := range steps {

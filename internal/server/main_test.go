@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 func TestMain(m *testing.M) { clienttest.Main(m) }
@@ -30,6 +31,7 @@ func load(t *testing.T, environ []string, args ...string) (*Config, error) {
 // testConfig is a server in dir with three small nodes.
 func testConfig(t *testing.T, dir string, args ...string) *Config {
 	t.Helper()
+	tiertest.Cluster(t)
 	cfg, err := load(t, nil, clienttest.Flags(dir, freePort(t), args...)...)
 	if err != nil {
 		t.Fatal(err)

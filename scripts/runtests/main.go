@@ -1,10 +1,11 @@
 // Runtests has the parts of scripts/test.sh that a shell does badly.
 //
 //	runtests extended   prints each package that has extended tests, with their names
-//	runtests report     reads "go test -json", and prints failures, skips and counts
+//	runtests report     reads "go test -json", and prints failures, skips, counts and the commands that repeat failures
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -21,7 +22,9 @@ func main() {
 		err = fmt.Errorf("usage: runtests extended|report")
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "runtests:", err)
+		if !errors.Is(err, errFailed) {
+			fmt.Fprintln(os.Stderr, "runtests:", err)
+		}
 		os.Exit(1)
 	}
 }

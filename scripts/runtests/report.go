@@ -10,6 +10,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -17,11 +18,18 @@ const (
 	// maxListed is how many of the tests that a tier leaves out are named.
 	maxListed = 10
 	// slowest is how many of the slowest tests are named.
-	slowest = 5
+	slowest = 25
+
+	module = "github.com/atollstore/atoll"
 )
+
+// errFailed needs no message, because the report says what has failed.
+var errFailed = errors.New("the run has failed")
 
 var (
 	logLine = regexp.MustCompile(`(?m)^\s+\S+\.go:\d+: (.*)$`)
+	// slotWait matches what tiertest.Cluster logs.
+	slotWait = regexp.MustCompile(`waited ([\d.]+) s for a cluster slot`)
 	// intended matches the reasons that package tiertest gives.
 	intended = regexp.MustCompile(`^(tier|run by|not applicable): `)
 )
@@ -30,10 +38,11 @@ var (
 type event struct {
 	Action, Package, Test, Output string
 	Elapsed                       float64
+	Command                       string // scripts/test.sh adds it: "go test" with the run's variables and flags.
 }
 
 func (e event) name() string {
-	return strings.TrimPrefix(e.Package, "github.com/atollstore/atoll/") + " " + e.Test
+	return strings.TrimPrefix(e.Package, module+"/") + " " + e.Test
 }
 
 // tally collects the outcomes of a run.
@@ -44,12 +53,15 @@ type tally struct {
 	passed  []event
 	failed  []string
 	skipped map[string][]string // The key is the reason.
+	seeds   map[string]string   // The key is a top-level test.
+	running map[string]event    // It has the tests that have neither ended nor paused.
+	repeats []string
 }
 
 // report prints the output of failed tests as they end, and then a summary. It returns an error
 // if a test failed or none passed.
 func report(in io.Reader, out io.Writer, strict bool) error {
-	t := &tally{out: out, strict: strict, output: map[string][]byte{}, skipped: map[string][]string{}}
+	t := &tally{out: out, strict: strict, output: map[string][]byte{}, skipped: map[string][]string{}, seeds: map[string]string{}, running: map[string]event{}}
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, 64<<20)
 	for lines.Scan() {
@@ -62,7 +74,7 @@ func report(in io.Reader, out io.Writer, strict bool) error {
 	}
 	t.summarize()
 	if len(t.failed) > 0 || len(t.passed) == 0 {
-		return errors.New("the run has failed")
+		return errFailed
 	}
 	return lines.Err()
 }
@@ -71,7 +83,12 @@ func (t *tally) add(e event) {
 	switch e.Action {
 	case "build-output":
 		fmt.Fprint(t.out, e.Output)
+	case "run", "cont":
+		t.running[e.name()] = e
+	case "pause":
+		delete(t.running, e.name())
 	case "output":
+		t.noteSeed(e)
 		t.output[e.name()] = append(t.output[e.name()], e.Output...)
 	case "pass", "fail", "skip":
 		if e.Test == "" {
@@ -85,11 +102,17 @@ func (t *tally) add(e event) {
 func (t *tally) endTest(e event) {
 	output := t.output[e.name()]
 	delete(t.output, e.name())
+	delete(t.running, e.name())
 	switch e.Action {
 	case "pass":
+		for _, wait := range slotWait.FindAllSubmatch(output, -1) {
+			seconds, _ := strconv.ParseFloat(string(wait[1]), 64)
+			e.Elapsed -= seconds
+		}
 		t.passed = append(t.passed, e)
 	case "fail":
 		t.failed = append(t.failed, e.name())
+		t.noteRepeat(e)
 		fmt.Fprintf(t.out, "%s", output)
 	case "skip":
 		reason := "no reason given"
@@ -98,6 +121,7 @@ func (t *tally) endTest(e event) {
 		}
 		if t.strict && !intended.MatchString(reason) {
 			t.failed = append(t.failed, e.name()+" may not skip in CI: "+reason)
+			t.noteRepeat(e)
 		} else {
 			t.skipped[reason] = append(t.skipped[reason], e.name())
 		}
@@ -114,12 +138,19 @@ func (t *tally) endPackage(e event) {
 		if e.Action == "fail" {
 			fmt.Fprintf(t.out, "%s", t.output[name])
 		}
+		test, cutShort := t.running[name]
+		if cutShort && e.Action == "fail" {
+			t.failed = append(t.failed, name+" was cut short")
+			t.noteRepeat(test)
+		}
+		delete(t.running, name)
 		delete(t.output, name)
 	}
 	if e.Action == "pass" {
 		fmt.Fprintf(t.out, "ok  \t%s\t%.1fs\n", e.Package, e.Elapsed)
 	}
 	if e.Action == "fail" && !slices.ContainsFunc(t.failed, inPackage) {
+		t.noteRepeat(e)
 		t.failed = append(t.failed, e.name())
 	}
 }
@@ -143,4 +174,7 @@ func (t *tally) summarize() {
 		fmt.Fprintln(t.out, "FAILED", name)
 	}
 	fmt.Fprintf(t.out, "%d passed, %d failed, %d skipped\n", len(t.passed), len(t.failed), skipped)
+	for _, command := range t.repeats {
+		fmt.Fprintln(t.out, "repeat:", command)
+	}
 }

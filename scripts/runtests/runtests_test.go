@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -26,6 +27,26 @@ func TestReport(t *testing.T) {
 	} {
 		var out strings.Builder
 		if err := report(strings.NewReader(c.in), &out, c.strict); (err == nil) != c.ok || !strings.Contains(out.String(), c.want) {
+			t.Errorf("%s: %v, with the report:\n%s", c.name, err, &out)
+		}
+	}
+}
+
+func TestReportEndsWithRepeats(t *testing.T) {
+	const command = "ATOLL_TIER=standard go test -race"
+	for _, c := range []struct{ name, events, want string }{
+		{"subtest", "output,TestA,seed: ATOLL_SEED=7;output,TestA,seed: ATOLL_SEED=8;fail,TestA/b,;fail,TestA,", "ATOLL_SEED=7 " + command + " -run '^TestA$'"},
+		{"another's seed", "output,TestB,seed: ATOLL_SEED=7;pass,TestB,;fail,TestA,", command + " -run '^TestA$'"},
+		{"timeout", "run,TestB,;output,TestB,x;pause,TestB,;run,TestA,;output,TestA,x", command + " -run '^TestA$'"},
+		{"leak after the tests", "run,TestA,;pass,TestA,", command},
+	} {
+		var in, out strings.Builder
+		for text := range strings.SplitSeq(c.events+";fail,,", ";") {
+			f := strings.Split(text, ",")
+			_ = json.NewEncoder(&in).Encode(event{Action: f[0], Test: f[1], Output: f[2], Package: module + "/p", Command: command})
+		}
+		err := report(strings.NewReader(in.String()), &out, true)
+		if err == nil || !strings.HasSuffix(out.String(), "skipped\nrepeat: "+c.want+" ./p\n") {
 			t.Errorf("%s: %v, with the report:\n%s", c.name, err, &out)
 		}
 	}

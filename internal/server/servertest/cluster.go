@@ -5,6 +5,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // The functions in this file start servers that stop after their test. Each has its own directory
@@ -13,6 +14,7 @@ import (
 // Config returns the configuration of a small server with its data in dir. By default it has three nodes.
 func Config(t *testing.T, dir string, flags ...string) *server.Config {
 	t.Helper()
+	tiertest.Cluster(t)
 	cfg, err := load(clienttest.Flags(dir, clienttest.FreePort(t), flags...))
 	clienttest.NoError(t, err)
 	return cfg
