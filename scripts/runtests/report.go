@@ -107,7 +107,7 @@ func (t *tally) endTest(e event) {
 	case "pass":
 		for _, wait := range slotWait.FindAllSubmatch(output, -1) {
 			seconds, _ := strconv.ParseFloat(string(wait[1]), 64)
-			e.Elapsed -= seconds
+			e.Elapsed = max(0, e.Elapsed-seconds)
 		}
 		t.passed = append(t.passed, e)
 	case "fail":
