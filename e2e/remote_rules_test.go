@@ -105,10 +105,12 @@ func TestRemoteRules(t *testing.T) {
 	s.server.refuses(2, `rule "pg"`, "remote", "schedule", "vault", "pg/data")
 	s.server.refuses(6, `rule "pg"`, "remote", "rm", "vault")
 	version = s.awaitGroup(version, "pg/data", "pg/wal")
-	s.atoll("remote", "rule", "run", "pg")
-	version = s.awaitGroup(version, "pg/data", "pg/wal")
-	if copies := s.copies("vault"); len(copies) != 4 {
-		t.Errorf("want the schedule's group and one of the rule: %+v", copies)
+	for range 2 {
+		s.atoll("remote", "rule", "run", "pg")
+		version = s.awaitGroup(version, "pg/data", "pg/wal")
+	}
+	if copies := s.copies("vault"); len(copies) != 6 {
+		t.Errorf("want the schedule's group, and the rule's first and last: %+v", copies)
 	}
 	stop()
 

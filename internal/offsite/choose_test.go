@@ -51,6 +51,8 @@ func TestExpired(t *testing.T) {
 		{"a misdated copy replaces none", "daily=3", []Copy{at(1, 0, "s"), at(2, 24, "s"), at(3, 48, "s"), at(4, 1, "s")}, ""},
 		{"two clocks alternate", "daily=3", []Copy{at(1, 0, "s"), at(2, 24, "s"), at(3, 900, "s"), at(4, 25, "s"), at(5, 901, "s")}, ""},
 		{"a copy from the future expires", "daily=2", []Copy{at(1, 9000, "s"), at(2, 0, "s"), at(3, 24, "s")}, "a@1"},
+		{"the oldest stays while periods are free", "daily=3", []Copy{at(1, 0, "s"), at(2, 1, "s"), at(3, 2, "s"), at(4, 24, "s")}, "a@2"},
+		{"and no longer", "daily=2", []Copy{at(1, 0, "s"), at(2, 1, "s"), at(3, 24, "s")}, "a@1"},
 		{"no rules", "", []Copy{at(1, 0, "s"), at(2, 24, "s")}, ""},
 	} {
 		rules, err := settings.ParseSchedule(c.keep)

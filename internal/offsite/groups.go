@@ -12,6 +12,7 @@ import (
 // group is what a store has of the copies that were taken at one instant.
 type group struct {
 	catalog.CopyGroup
+	rule    string          // The rule is empty for the copies of schedules.
 	copies  map[string]Copy // The key is the source.
 	intact  int             // intact counts the copies that restore.
 	earlier []*group        // These groups precede this one in a medium's history.
@@ -42,7 +43,7 @@ func groupsOf(media []history) map[series][]*group {
 				found[s] = map[string]*group{}
 			}
 			if found[s][id] == nil {
-				found[s][id] = &group{CopyGroup: c.Meta.Member, copies: map[string]Copy{}}
+				found[s][id] = &group{CopyGroup: c.Meta.Member, rule: c.Meta.Rule, copies: map[string]Copy{}}
 			}
 			g := found[s][id]
 			if !g.restores(h.source) { // A retry may have stored the version twice.
@@ -95,13 +96,11 @@ func keptGroups(rules []settings.Rule, groups []*group) map[string]bool {
 		var counted []Copy
 		for _, g := range slices.Backward(filter(groups, counts)) {
 			var c Copy
-			c.ID, c.Time = g.ID, g.Time
+			c.ID, c.Time, c.Meta.Rule = g.ID, g.Time, g.rule
 			counted = append(counted, c)
 		}
-		for _, r := range rules {
-			for _, c := range keptBy(r, counted) {
-				kept[c.ID] = true
-			}
+		for _, c := range keptByAny(rules, counted) {
+			kept[c.ID] = true
 		}
 	}
 	return kept

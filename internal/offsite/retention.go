@@ -184,18 +184,38 @@ func expired(rules []settings.Rule, copies []Copy) []Copy {
 		return nil
 	}
 	kept := map[string]bool{}
-	for _, r := range rules {
-		for _, c := range slices.Concat(keptBy(r, intact), keptBy(r, scheduled)) {
-			kept[c.ID] = true
-		}
+	for _, c := range slices.Concat(keptByAny(rules, intact), keptByAny(rules, scheduled)) {
+		kept[c.ID] = true
 	}
 	newest := slices.IndexFunc(copies, func(c Copy) bool { return c.ID == intact[len(intact)-1].ID })
 	return filter(copies[:newest], func(c Copy) bool { return c.Meta.Scheduled && !kept[c.ID] })
 }
 
+// keptByAny returns the copies that some rule keeps. The periods are counted with and without the
+// copies of extra runs, so that those replace none that was due.
+func keptByAny(rules []settings.Rule, copies []Copy) (kept []Copy) {
+	due := withoutExtraRuns(rules, copies)
+	for _, r := range rules {
+		kept = slices.Concat(kept, keptBy(r, copies), keptBy(r, due))
+	}
+	return kept
+}
+
+// withoutExtraRuns leaves out the copies that a remote's rule has made although no period had begun since the one before.
+func withoutExtraRuns(rules []settings.Rule, copies []Copy) (due []Copy) {
+	for i, c := range copies {
+		beginsPeriod := func(r settings.Rule) bool { return !r.Period(c.Time).Equal(r.Period(copies[i-1].Time)) }
+		if i == 0 || c.Meta.Rule == "" || slices.ContainsFunc(rules, beginsPeriod) {
+			due = append(due, c)
+		}
+	}
+	return due
+}
+
 // keptBy returns the last copy of each period, for as many periods with a copy as a rule says, so
 // an outage deletes nothing. If a clock returns to a period, the last copy of each visit is kept
-// and the period counts once, so that a misdated copy replaces none.
+// and the period counts once, so that a misdated copy replaces none. The oldest copy stays while
+// the rule has periods to spare.
 func keptBy(r settings.Rule, copies []Copy) (kept []Copy) {
 	periods := map[time.Time]bool{}
 	for i, c := range slices.Backward(copies) {
@@ -203,7 +223,9 @@ func keptBy(r settings.Rule, copies []Copy) (kept []Copy) {
 		if periods[period] = true; len(periods) > r.Keep {
 			break
 		}
-		if i == len(copies)-1 || !period.Equal(r.Period(copies[i+1].Time)) {
+		endsPeriod := i == len(copies)-1 || !period.Equal(r.Period(copies[i+1].Time))
+		oldestFits := i == 0 && len(periods) < r.Keep
+		if endsPeriod || oldestFits {
 			kept = append(kept, c)
 		}
 	}
