@@ -84,3 +84,24 @@ func TestLocks(t *testing.T) {
 	}
 	no(t, errors.Join(unix.Close(a), unix.Close(b)))
 }
+
+// A holder that asks about its own range does not pass the lock to a waiter on the mount with the lease.
+func TestGetLockKeepsLock(t *testing.T) {
+	f, near := mounted(t)
+	holder, waiter := opened(t, far(t, f).Dir()+"/x"), opened(t, near.Dir()+"/x")
+	fcntl := func(fd, cmd int, kind int16) error {
+		return unix.FcntlFlock(uintptr(fd), cmd, &unix.Flock_t{Type: kind, Len: 10})
+	}
+	no(t, fcntl(holder, unix.F_OFD_SETLK, unix.F_WRLCK))
+	got := make(chan error, 1)
+	go func() { got <- fcntl(waiter, unix.F_OFD_SETLKW, unix.F_RDLCK) }()
+	for range 100 {
+		no(t, fcntl(holder, unix.F_OFD_GETLK, unix.F_WRLCK))
+		no(t, fcntl(holder, unix.F_OFD_GETLK, unix.F_RDLCK))
+	}
+	if len(got) > 0 {
+		t.Error("the waiter has the lock too")
+	}
+	no(t, fcntl(holder, unix.F_OFD_SETLK, unix.F_UNLCK))
+	no(t, errors.Join(<-got, unix.Close(holder), unix.Close(waiter)))
+}

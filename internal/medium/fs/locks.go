@@ -181,18 +181,6 @@ func (t *lockTable) dropIdle(ino uint64, h heldLock) {
 	}
 }
 
-// restore tells a client what a holder has in the range of a lock that it did not get.
-func (t *lockTable) restore(to *Client, ino uint64, h heldLock) {
-	free := h.Lock
-	free.Kind = Unlock
-	_ = to.o.Lock(ino, h.LockHolder, free) // of what it had it can always have less
-	for _, o := range t.files[ino] {
-		if o.LockHolder == h.LockHolder {
-			_ = to.o.Lock(ino, o.LockHolder, o.Lock)
-		}
-	}
-}
-
 // put enters a lock in the place of what its holder had there.
 func (t *lockTable) put(ino uint64, h heldLock) {
 	var list []heldLock
@@ -260,9 +248,7 @@ func (c *Client) lockedBy(ino uint64, l Lock) Lock {
 		if o == c || o.o.Lock == nil {
 			continue
 		}
-		err := o.o.Lock(ino, h.LockHolder, l)
-		t.restore(o, ino, h)
-		if err == ErrLocked {
+		if t.refuses(o, ino, h) {
 			return Lock{From: l.From, To: l.To, Kind: WriteLock}
 		}
 	}
