@@ -191,10 +191,11 @@ func TestFileSystemFollowsMount(t *testing.T) {
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
 		t.Skip("needs root and /dev/fuse")
 	}
-	idle, busy := clienttest.MountPoint(t), clienttest.MountPoint(t)
+	leased, idle, busy := clienttest.MountPoint(t), clienttest.MountPoint(t), clienttest.MountPoint(t)
 	first, second := followingPair(t)
 	succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
 	_, release := clienttest.Hold(t, first, "files")
+	clienttest.Mount(t, first, "files", "", leased)
 	clienttest.Mount(t, first, "files", "", idle)
 	dir, renamed := filepath.Join(idle, "dir"), filepath.Join(idle, "renamed")
 	clienttest.NoError(t, os.Mkdir(dir, 0o700))
@@ -204,8 +205,14 @@ func TestFileSystemFollowsMount(t *testing.T) {
 	defer f.Close()
 	clienttest.NoError(t, syscall.Flock(int(f.Fd()), syscall.LOCK_EX))
 
-	clienttest.NoError(t, os.Rename(dir, renamed))
+	// Neither following nor balancing, which moves without force, leaves the mount with the lease.
 	release()
+	want(t, handOver(t, "files", first, second), atoll.ErrBusy)
+	_, err = first.Control().MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: "files", To: second.APIAddr()})
+	want(t, err, atoll.ErrBusy)
+
+	clienttest.NoError(t, os.Rename(dir, renamed))
+	succeeds(t)(first.Control().UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: leased}))
 	want(t, handOver(t, "files", first, second), atoll.ErrBusy) // The second mount could not resume.
 	clienttest.NoError(t, os.Rename(renamed, dir))
 

@@ -24,6 +24,10 @@ func usageOf(local *route.Local, conn net.Conn) *fuse.Usage {
 // allowFollowing lets a file system follow its clients whenever the mount of a path would resume, until end is called.
 func allowFollowing(local *route.Local, path string, o fuse.Options) (end func()) {
 	return local.Open.AddGuard(mediaset.Guard{Pauses: true, Ready: func(context.Context) bool {
+		// The mount with the lease cannot recover beside other writers, so it must not come to depend on another server.
+		if o.Usage.HasLocalLease() {
+			return false
+		}
 		if resumable := o.Usage.Resumable(); !resumable || path == "" || path == "/" {
 			return resumable // The walk below attaches a second client, which slows a sole mount for good.
 		}

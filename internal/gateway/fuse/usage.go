@@ -20,6 +20,12 @@ func (u *Usage) Resumable() bool {
 	return (s.raw.past == nil || !s.raw.past.hasLocks()) && s.raw.f.SessionsPortable()
 }
 
+// HasLocalLease reports whether the mount has the cache lease and belongs to the primary's own process.
+func (u *Usage) HasLocalLease() bool {
+	s := u.responder.Load()
+	return s != nil && u.remote.Load() == nil && !s.raw.asks
+}
+
 // count counts a request, unless the kernel only frees its caches with it.
 func (u *Usage) count(op uint32, bytes int) {
 	if u.Count != nil && !isForget(op) {
