@@ -23,6 +23,7 @@ import (
 //	readOnly      these three limit it, and may be absent
 //	bucket
 //	prefix
+//	bucketOwner   the user who must own the bucket; release 0.3.0 neither writes nor reads it
 //	created       times; without expires it lasts until it is revoked
 //	expires
 //	secret        in base64: 40 hexadecimal digits, or with key these sealed by AES-256-GCM
@@ -57,6 +58,8 @@ type AccessKey struct {
 	Prefix      string    `json:"prefix,omitempty"`
 	Created     time.Time `json:"created"`
 	Expires     time.Time `json:"expires,omitzero"`
+	// BucketOwner must own Bucket, so that the key does not reach another user who takes that name.
+	BucketOwner string `json:"bucketOwner,omitempty"`
 	// Stored is the secret. If Key is set, it is sealed with that key, which the cluster's key wraps.
 	Stored []byte        `json:"secret"`
 	Key    crypt.Wrapped `json:"key,omitempty"`

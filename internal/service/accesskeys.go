@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/retry"
 )
@@ -32,7 +33,11 @@ func (b *Backend) CreateAccessKey(ctx context.Context, r *atollv1.CreateAccessKe
 	if err != nil {
 		return nil, err
 	}
-	k := catalog.AccessKey{User: u.Name, UserCreated: u.Created, ReadOnly: r.ReadOnly, Bucket: r.Bucket, Prefix: r.Prefix}
+	owner, err := b.bucketOwnerFor(ctx, u, r.Bucket)
+	if err != nil {
+		return nil, err
+	}
+	k := catalog.AccessKey{User: u.Name, UserCreated: u.Created, ReadOnly: r.ReadOnly, Bucket: r.Bucket, BucketOwner: owner, Prefix: r.Prefix}
 	if r.Life != nil {
 		k.Expires = time.Now().Add(r.Life.AsDuration()).UTC()
 	}
@@ -41,6 +46,27 @@ func (b *Backend) CreateAccessKey(ctx context.Context, r *atollv1.CreateAccessKe
 		return nil, err
 	}
 	return &atollv1.CreateAccessKeyResponse{Key: accessKeyMessage(k), Secret: secret}, nil
+}
+
+// bucketOwnerFor returns the owner of the bucket that a new key of u is limited to, if any. A bucket
+// that does not exist yet will have to be u's.
+func (b *Backend) bucketOwnerFor(ctx context.Context, u catalog.User, bucket string) (string, error) {
+	if bucket == "" {
+		return "", nil
+	}
+	name, _, _ := strings.Cut(bucket, api.BucketVersionSeparator)
+	m, err := b.cat.MediumByName(ctx, name)
+	if errors.Is(err, atoll.ErrNotExist) {
+		return u.Name, nil
+	}
+	if err != nil {
+		return "", err
+	}
+	if !auth.PrincipalOf(u).May(auth.Write, m.Owner) {
+		err := fmt.Errorf("a key of user %q cannot reach %q, which belongs to another user: %w", u.Name, name, atoll.ErrDenied)
+		return "", api.WithHint(err, "create the key for the bucket's owner")
+	}
+	return cmp.Or(m.Owner, catalog.Root), nil
 }
 
 func checkKeyLimits(r *atollv1.CreateAccessKeyRequest) error {
@@ -98,7 +124,7 @@ func (b *Backend) RevokeAccessKey(ctx context.Context, r *atollv1.RevokeAccessKe
 	return accessKeyMessage(k), nil
 }
 
-// revokeAccessKeysOf revokes the keys of a user who is about to be removed.
+// revokeAccessKeysOf revokes the keys of a user who is about to be removed, and those for that user's buckets.
 func (b *Backend) revokeAccessKeysOf(ctx context.Context, user string) error {
 	if user == catalog.Root { // The removal is refused.
 		return nil
@@ -106,7 +132,7 @@ func (b *Backend) revokeAccessKeysOf(ctx context.Context, user string) error {
 	keys, err := b.cat.AccessKeys(ctx)
 	wait := time.Duration(0)
 	for i := 0; i < len(keys) && err == nil; i++ {
-		if keys[i].User == user {
+		if keys[i].User == user || keys[i].BucketOwner == user {
 			wait, err = catalog.S3CacheTime, b.cat.RemoveAccessKey(ctx, keys[i].ID)
 		}
 	}

@@ -62,7 +62,13 @@ func (b backend) loadKey(ctx context.Context, id string) (accessKey, error) {
 		return accessKey{}, fmt.Errorf("%v: %w", err, atoll.ErrIO) // The fault is the server's, not the client's.
 	}
 	who := auth.PrincipalOf(u)
-	return accessKey{&gateway.Key{ID: id, Secret: secret, User: who.Name, Admin: who.Admin, ReadOnly: k.ReadOnly, Bucket: k.Bucket, Prefix: k.Prefix}, k}, nil
+	owner, err := b.bucketOwner(ctx, k, who.Admin)
+	if err != nil {
+		return accessKey{}, err
+	}
+	return accessKey{&gateway.Key{
+		ID: id, Secret: secret, User: who.Name, Admin: who.Admin, ReadOnly: k.ReadOnly, Bucket: k.Bucket, BucketOwner: owner, Prefix: k.Prefix,
+	}, k}, nil
 }
 
 // May implements gateway.Backend.
@@ -119,7 +125,7 @@ func (b backend) loadBucket(ctx context.Context, name string) (bucket gateway.Bu
 // Create implements gateway.Backend.
 func (b backend) Create(ctx context.Context, key *gateway.Key, name string) error {
 	_, err := b.env.Control.CreateVolume(api.WithCaller(ctx, principal(key).Caller()), &atollv1.CreateVolumeRequest{
-		Name: name, Kind: string(catalog.KindFS), Owner: key.User, Properties: map[string]string{api.BucketProperty: api.BucketOn},
+		Name: name, Kind: string(catalog.KindFS), Owner: cmp.Or(key.BucketOwner, key.User), Properties: map[string]string{api.BucketProperty: api.BucketOn},
 	})
 	return err
 }

@@ -94,6 +94,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	env.Media.OnWanted(f.places.askToRelease)
 	f.wg.Go(func() { f.places.releaseUntil(ctx) })
 	f.wg.Go(func() { f.expireUntil(ctx) })
+	f.wg.Go(func() { backend{f}.bindOldKeys(ctx) })
 	return nil
 }
 

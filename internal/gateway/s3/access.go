@@ -51,8 +51,8 @@ func (q *request) permit(b Bucket, s scope, writes bool, subject string) error {
 	switch {
 	case k == nil || !q.Backend.May(k, b.Owner):
 		return errAccessDenied
-	case k.Bucket != "" && k.Bucket != b.address():
-		return accessDenied("The access key is limited to the bucket %s.", k.Bucket)
+	case !k.covers(b):
+		return accessDenied("The access key is limited to the bucket %s of user %s.", k.Bucket, k.BucketOwner)
 	case writes && k.ReadOnly:
 		return accessDenied("The access key is read-only.")
 	case writes && b.Version != "":
@@ -63,6 +63,11 @@ func (q *request) permit(b Bucket, s scope, writes bool, subject string) error {
 		return accessDenied("The access key is limited to the prefix %s.", k.Prefix)
 	}
 	return nil
+}
+
+// covers reports whether a bucket is within the key's limit.
+func (k *Key) covers(b Bucket) bool {
+	return k.Bucket == "" || k.Bucket == b.address() && k.BucketOwner == b.Owner
 }
 
 // isPublic reports whether the policy lets anyone read subject. It never does for a version, which has

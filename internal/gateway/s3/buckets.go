@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"slices"
@@ -62,7 +63,7 @@ func (q *request) listBuckets() error {
 	}
 	prefix, after := q.query.Get("prefix"), q.query.Get("continuation-token")
 	all = slices.DeleteFunc(all, func(b Bucket) bool {
-		return q.key.Bucket != "" && b.Name != q.key.Bucket || !strings.HasPrefix(b.Name, prefix) || b.Name <= after
+		return !q.key.covers(b) || !strings.HasPrefix(b.Name, prefix) || b.Name <= after
 	})
 	return q.reply("ListAllMyBucketsResult", func(d *document) {
 		d.user("Owner", q.key.User)
@@ -98,10 +99,11 @@ func (q *request) createBucket() error {
 		if err = q.Backend.Create(q.ctx, q.key, q.bucketName); errors.Is(err, atoll.ErrExist) {
 			b, err = q.findBucket(q.bucketName)
 		} else {
-			b.Owner = q.key.User
+			b = Bucket{Name: q.bucketName, Owner: cmp.Or(q.key.BucketOwner, q.key.User)}
 		}
 	}
-	if err == errNoSuchBucket || err == nil && !q.Backend.May(q.key, b.Owner) {
+	usable := q.Backend.May(q.key, b.Owner) && q.key.covers(b)
+	if err == errNoSuchBucket || err == nil && !usable {
 		return refuse(409, "BucketAlreadyExists", `The name is taken. The owner of a file system makes it a bucket with "atoll s3 bucket enable".`)
 	}
 	if err != nil {

@@ -33,6 +33,8 @@ type Key struct {
 	ReadOnly   bool
 	// Bucket and Prefix, unless empty, limit the key to some objects.
 	Bucket, Prefix string
+	// BucketOwner must own Bucket. It is set whenever Bucket is.
+	BucketOwner string
 }
 
 // Bucket is a bucket's record.
