@@ -274,6 +274,7 @@ func (m *Medium) completeCopies(ctx context.Context) {
 		}
 		m.setUnverified(s.Seg.Ordinal, still)
 		m.log.Info("copies completed", "medium", m.id, "seg", s.Seg, "left", len(still))
+		m.removeDoomed(ctx) // Beside busy clients this loop takes hours, and their space must not wait for it.
 	}
 }
 

@@ -220,6 +220,9 @@ func (n *Node) fenceAbsent(id atoll.SegmentID, epoch atoll.Epoch) (wire.Tail, er
 
 // Extend implements wire.Node. The batches take the same way as appends.
 func (n *Node) Extend(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch, at atoll.BlockNo, raw []byte) error {
+	if !n.opts.Background.Admit(ctx) {
+		return fmt.Errorf("extend segment %v: %w", id, errDeferred)
+	}
 	if err := n.control(ctx, id); err != nil {
 		return fmt.Errorf("extend segment %v: %w", id, err)
 	}
@@ -241,7 +244,7 @@ func (n *Node) Extend(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch
 		vec := host.NewVec()
 		vec.Add(buf, buf.Bytes())
 		buf.Release()
-		list = append(list, &wire.Append{Seg: id, Epoch: epoch, Offset: h.Offset(), Vec: vec})
+		list = append(list, &wire.Append{Seg: id, Epoch: epoch, Offset: h.Offset(), Vec: vec, Paced: true})
 		return nil
 	})
 	if err == nil {

@@ -30,7 +30,7 @@ func (n *Node) ReadSums(ctx context.Context, id atoll.SegmentID, block atoll.Blo
 	if len(dst) == 0 || len(dst)%atoll.BlockSize != 0 {
 		return fmt.Errorf("read %d bytes of segment %v: %w", len(dst), id, atoll.ErrInvalid)
 	}
-	if !qos.Paced(ctx) {
+	if !qos.Paced(ctx) && !qos.Deferrable(ctx) {
 		defer func(begun time.Time) { n.felt(qos.OfNodeRead, len(dst), time.Since(begun)) }(time.Now())
 	}
 	if err := n.begin(ctx); err != nil {
@@ -272,6 +272,9 @@ func (n *Node) rebuildIndex(s *seg, f host.File, st state) (*index, error) {
 
 // Fetch implements wire.Node.
 func (n *Node) Fetch(ctx context.Context, id atoll.SegmentID, at atoll.BlockNo, max int) (*host.Buffer, error) {
+	if !n.opts.Background.Admit(ctx) {
+		return nil, fmt.Errorf("fetch segment %v: %w", id, errDeferred)
+	}
 	if err := n.begin(ctx); err != nil {
 		return nil, fmt.Errorf("fetch segment %v: %w", id, err)
 	}

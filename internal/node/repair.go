@@ -23,19 +23,27 @@ func (n *Node) Verify(ctx context.Context, id atoll.SegmentID) (wire.VerifyResul
 	if err != nil {
 		return res, fmt.Errorf("verify: %w", err)
 	}
-	n.indexes.forget(id) // so that the footer is read and verified too
+	start := s.resumeVerify(ctx)
+	if start == 0 {
+		n.indexes.forget(id) // so that the footer is read and verified too
+	}
 	x, err := n.index(s)
 	if err != nil {
 		return res, fmt.Errorf("verify: %w", err)
 	}
 	buf := host.Alloc(1 << 20)
 	defer buf.Release()
-	for b := atoll.BlockNo(0); int(b) < len(x.crcs); {
+	res.Blocks = min(start, atoll.BlockNo(len(x.crcs)))
+	for b := start; int(b) < len(x.crcs); {
 		if ctx.Err() != nil {
 			return res, fmt.Errorf("verify segment %v: %w", id, atoll.ErrTimeout)
 		}
 		if err := n.stopped(); err != nil {
 			return res, fmt.Errorf("verify segment %v: %w", id, err)
+		}
+		if len(res.Damaged) == 0 && !n.opts.Background.Admit(ctx) {
+			s.deferVerify(b)
+			return res, fmt.Errorf("verify segment %v: %w", id, errDeferred)
 		}
 		p := buf.Bytes()[:min(len(buf.Bytes()), (len(x.crcs)-int(b))*atoll.BlockSize)]
 		if err := qos.Pace(ctx, len(p)); err != nil {

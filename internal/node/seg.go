@@ -26,6 +26,8 @@ type seg struct {
 		footerBad  bool  // the footer must be made anew
 		err        error // sticky: no more writes in this process (S6)
 		gone       bool  // deleted
+
+		verified *verifyProgress
 	}
 
 	// Of the committer.

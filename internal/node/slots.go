@@ -354,6 +354,14 @@ func (s *slots) yield() error {
 	if err := s.n.waitResumed(); err != nil {
 		return err
 	}
+	// Repair uses up the slots, and new ones must not take the time that it leaves to clients.
+	for s.n.opts.Background.Deferring() {
+		select {
+		case <-time.After(fillPause):
+		case <-s.n.stop:
+			return s.n.stopped()
+		}
+	}
 	timer := time.NewTimer(fillPause)
 	defer timer.Stop()
 	heavy := func() bool { return time.Now().UnixNano()-s.n.lastHeavy.Load() < int64(fillLull) }

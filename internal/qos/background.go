@@ -61,6 +61,8 @@ type Background struct {
 		sync.Mutex
 		tide
 	}
+
+	deferral deferral // It protects the clients of disks that are too slow to give percentiles.
 }
 
 var _ Pacer = (*Background)(nil)
@@ -78,6 +80,7 @@ func (b *Background) Note(of Latency, bytes int, took time.Duration) {
 		i++
 	}
 	b.seen[i].add(took)
+	b.deferral.note(took)
 }
 
 // Wait implements Pacer.

@@ -80,7 +80,7 @@ func (n *Nodes) CompleteCoded(ctx context.Context, c Coded, epoch atoll.Epoch) (
 func (n *Nodes) Rebuild(ctx context.Context, seg atoll.SegmentID, s segment.Shape, epoch atoll.Epoch, shard int, to atoll.NodeID) error {
 	m, err := n.mender(ctx, seg, s, shard, to)
 	if err == nil {
-		err = m.complete(ctx, epoch)
+		err = m.complete(ctx, epoch, to)
 	}
 	if err != nil {
 		return fmt.Errorf("rebuild shard %d of segment %v on node %v: %w", shard, seg, to, err)
@@ -156,9 +156,12 @@ func (m *mender) own(ctx context.Context) error {
 	return nil
 }
 
-func (m *mender) complete(ctx context.Context, epoch atoll.Epoch) error {
-	ctx, cancel := completing(ctx)
-	defer cancel()
+func (m *mender) complete(ctx context.Context, epoch atoll.Epoch, to atoll.NodeID) error {
+	ctx, done, err := m.n.completing(ctx, to)
+	if err != nil {
+		return err
+	}
+	defer done()
 	s := catalog.Sealed{Seg: m.seg, Length: m.shape.Length()}
 	at, err := openCopy(ctx, m.node, s, epoch, m.shape.Length()+segment.FooterBlocks(m.shape.Batches(), int(m.shape.Length())), true)
 	if err != nil {
@@ -189,7 +192,7 @@ func (m *mender) complete(ctx context.Context, epoch atoll.Epoch) error {
 		if err != nil {
 			return err
 		}
-		err = m.node.Extend(ctx, m.seg, epoch, first, buf.Bytes())
+		err = qos.RetryDeferred(ctx, func() error { return m.node.Extend(ctx, m.seg, epoch, first, buf.Bytes()) })
 		buf.Release()
 		if err != nil {
 			return err

@@ -26,7 +26,7 @@ func (n *Nodes) MendCopy(ctx context.Context, seg atoll.SegmentID, id atoll.Node
 	if err != nil {
 		return sum, err
 	}
-	v, err := node.Verify(ctx, seg)
+	v, err := verifyInBackground(ctx, node, seg)
 	if errors.Is(err, atoll.ErrCorrupt) {
 		return n.refill(ctx, seg, members, id, err)
 	}

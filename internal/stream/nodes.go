@@ -68,6 +68,8 @@ type Nodes struct {
 	progress     sync.Map     // progress maps the id of a node to its *progress.
 	acknowledged atomic.Int64 // A writer last acknowledged a batch at this time of now.
 
+	completions sync.Map // It holds a semaphore for each node; see completing.
+
 	mu struct {
 		sync.RWMutex // guards the fields below; held for memory work only
 		peers        map[atoll.NodeID]*peer

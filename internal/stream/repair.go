@@ -148,7 +148,11 @@ func (n *Nodes) copyBatches(ctx context.Context, seg atoll.SegmentID, epoch atol
 		if err := qos.Pace(ctx, 1<<20); err != nil {
 			return fmt.Errorf("copy segment %v from block %d: %w", seg, at, err)
 		}
-		buf, err := from.Fetch(ctx, seg, at, 1<<20)
+		var buf *host.Buffer
+		err := qos.RetryDeferred(ctx, func() (err error) {
+			buf, err = from.Fetch(ctx, seg, at, 1<<20)
+			return err
+		})
 		if err != nil {
 			return fmt.Errorf("copy segment %v from block %d: %w", seg, at, err)
 		}
@@ -160,7 +164,7 @@ func (n *Nodes) copyBatches(ctx context.Context, seg atoll.SegmentID, epoch atol
 			buf.Release()
 			return fmt.Errorf("copy segment %v: source ends at block %d before %d: %w", seg, at, length, atoll.ErrGap)
 		}
-		err = to.Extend(ctx, seg, epoch, at, raw)
+		err = qos.RetryDeferred(ctx, func() error { return to.Extend(ctx, seg, epoch, at, raw) })
 		at += atoll.BlockNo(len(raw) / atoll.BlockSize)
 		if n.metrics != nil {
 			n.metrics.repairBytes.Add(float64(len(raw)))
@@ -259,18 +263,33 @@ func (n *Nodes) Complete(ctx context.Context, s catalog.Sealed, epoch atoll.Epoc
 	return still, err
 }
 
-// completing bounds the making of a copy: by much, where it waits for others on
-// the way.
-func completing(ctx context.Context) (context.Context, context.CancelFunc) {
-	if qos.Paced(ctx) {
-		return context.WithTimeout(ctx, 60*atoll.RequestTimeout)
+// A process makes at most maxCompleting replicas on one node at a time, however many media lack
+// them. An attempt ends after completeTimeout, and the next continues where it stopped.
+const (
+	maxCompleting   = 4
+	completeTimeout = 10 * time.Minute
+)
+
+// completing waits until a replica may be made on a node, and returns a context whose
+// requests nodes may defer. The caller calls done unless there is an error.
+func (n *Nodes) completing(ctx context.Context, id atoll.NodeID) (_ context.Context, done func(), _ error) {
+	entry, _ := n.completions.LoadOrStore(id, make(chan struct{}, maxCompleting))
+	slots := entry.(chan struct{})
+	select {
+	case slots <- struct{}{}:
+	case <-ctx.Done():
+		return nil, nil, fmt.Errorf("wait for other repairs: %w: %w", atoll.ErrTimeout, ctx.Err())
 	}
-	return context.WithTimeout(ctx, 6*atoll.RequestTimeout)
+	ctx, cancel := context.WithTimeout(qos.WithDeferral(ctx), completeTimeout)
+	return ctx, func() { cancel(); <-slots }, nil
 }
 
 func (n *Nodes) completeOne(ctx context.Context, s catalog.Sealed, epoch atoll.Epoch, members []atoll.NodeID, id atoll.NodeID) error {
-	ctx, cancel := completing(ctx)
-	defer cancel()
+	ctx, done, err := n.completing(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer done()
 	node, err := n.Node(id)
 	if err != nil {
 		return err
@@ -365,9 +384,19 @@ func (n *Nodes) copyFromAny(ctx context.Context, s catalog.Sealed, epoch atoll.E
 	return err
 }
 
+// verifyInBackground verifies a replica in the time that its node's clients leave.
+func verifyInBackground(ctx context.Context, node wire.Node, seg atoll.SegmentID) (v wire.VerifyResult, err error) {
+	ctx = qos.WithDeferral(ctx)
+	err = qos.RetryDeferred(ctx, func() (err error) {
+		v, err = node.Verify(ctx, seg)
+		return err
+	})
+	return v, err
+}
+
 // readBack verifies every block of a copy: only what was read counts as whole.
 func readBack(ctx context.Context, node wire.Node, seg atoll.SegmentID, length atoll.BlockNo) error {
-	v, err := node.Verify(ctx, seg)
+	v, err := verifyInBackground(ctx, node, seg)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/qos"
 )
 
 // Client is a node behind an address. It implements Node. It connects when it
@@ -128,6 +129,9 @@ func (c *Client) refuse(a *Append, err error) {
 // takes over a reference; room is what the answer may hold.
 func (c *Client) call(ctx context.Context, m method, l *link, r *request, buf *host.Buffer, room int, dst []byte) (response, *host.Buffer, error) {
 	h := header{method: m}
+	if qos.Deferrable(ctx) {
+		r.markDeferrable(m)
+	}
 	if buf != nil {
 		h.payload, h.sum, h.dataCRC = len(buf.Bytes()), true, checksum(buf.Bytes())
 	}

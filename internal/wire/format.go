@@ -54,11 +54,11 @@ import (
 //	 4     4  time the client will wait, microseconds
 //	 8    16  incarnation of the node's disk
 //	24    16  segment: medium (8), ordinal (4), copyset (4); LIST: the one before
-//	40     8  epoch
+//	40     8  epoch; READ, FETCH, VERIFY: flags, bit 0 = deferrable (repair or scrub)
 //	48     4  block: offset of a batch, first block; CREATE, SEAL: blocks
 //	52     4  count: blocks to read, most bytes to FETCH, most entries, runs;
 //	          CREATE: flags, bit 0 = may use the reserve, bit 1 = also the last
-//	          reserve. Others 0, and ignored
+//	          reserve; EXTEND: bit 0 = deferrable. Others 0, and ignored
 //	56   8*n  DISCARD: runs, each block (4) and blocks (4)
 //
 // The body of their answers:

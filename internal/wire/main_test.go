@@ -19,6 +19,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/qos"
 	"go.uber.org/goleak"
 )
 
@@ -105,6 +106,9 @@ func (n *memNode) letGo() {
 }
 
 func (n *memNode) seg(ctx context.Context, seg atoll.SegmentID) (*memSeg, error) {
+	if qos.Deferrable(ctx) {
+		return nil, atoll.ErrBusy
+	}
 	n.mu.Lock()
 	hold := n.hold
 	if hold != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/qos"
 )
 
 // session is the server's end of a connection. One goroutine receives and
@@ -540,19 +541,23 @@ func (c *session) execute(j *job, r *response) *host.Buffer {
 		r.err = fmt.Errorf("%v waited for %v: %w", j.method, time.Since(j.start), atoll.ErrTimeout)
 		return nil
 	}
-	if j.method == mRead {
-		return c.read(j, r)
+	ctx := c.ctx
+	if j.req.deferrable(j.method) {
+		ctx = qos.WithDeferral(ctx)
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, left)
+	if j.method == mRead {
+		return c.read(ctx, j, r)
+	}
+	ctx, cancel := context.WithTimeout(ctx, left)
 	defer cancel()
 	return c.perform(ctx, j, r)
 }
 
 // read is apart because it allocates nothing: a local disk read cannot be broken
 // off, so the connection's context does.
-func (c *session) read(j *job, r *response) *host.Buffer {
+func (c *session) read(ctx context.Context, j *job, r *response) *host.Buffer {
 	buf := host.Alloc(j.req.count * atoll.BlockSize)
-	r.err = j.node.Read(c.ctx, j.req.seg, j.req.block, buf.Bytes())
+	r.err = j.node.Read(ctx, j.req.seg, j.req.block, buf.Bytes())
 	if r.err != nil {
 		buf.Release()
 		return nil
