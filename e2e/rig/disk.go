@@ -158,7 +158,7 @@ func attachLoop(image string) (*os.File, error) {
 		if !errors.Is(err, unix.EBUSY) {
 			return nil, err
 		}
-		time.Sleep(10 * time.Millisecond)
+		<-time.After(10 * time.Millisecond)
 	}
 	return nil, unix.EBUSY
 }

@@ -144,7 +144,7 @@ func (f *diskFile) take(cost time.Duration, begun time.Time) {
 	}
 	f.owed += cost + stall
 	if f.owed > minSleep {
-		time.Sleep(f.owed - time.Since(begun))
+		<-time.After(f.owed - time.Since(begun)) // A disk's request cannot be canceled.
 	}
 	f.owed = max(f.owed-time.Since(begun), -maxCredit)
 }
