@@ -89,6 +89,7 @@ docs:             ## write the generated pages of the manual again
 # CHAOS_DISK=/mnt/x puts the data there and not on
 # tmpfs; CHAOS_LOGS=/tmp/x keeps the servers' logs there, of CHAOS_LOG_LEVEL;
 # CHAOS_PROGRAM=/path/to/atoll tests that binary instead of this tree;
+# CHAOS_MBITS=1000 limits the links, and CHAOS_MODEL=ssd or hdd models the disks;
 # CHAOS_ENCRYPTED=1 gives the servers a cluster key.
 CHAOS_TIME ?= 1h
 chaos: packages   ## break a cluster in network namespaces for CHAOS_TIME (needs root)
