@@ -23,6 +23,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
@@ -62,6 +63,8 @@ func parts() []part {
 		{followScenario("volume", volumeSteps), 5, time.Second, nil},
 		{followScenario("db", databaseSteps), 5, time.Second, nil},
 		{followScenario("fs", mountSteps), 5, time.Second, nil},
+		{hardwareScenario("hardware ssd", rig.SSD()), 3, 4 * time.Second, nil},
+		{hardwareScenario("hardware hdd", rig.HardDisk()), 3, 10 * time.Second, nil},
 	}
 	for _, s := range scenarios {
 		all = append(all, part{s, 3, 5 * time.Second, nil})
@@ -82,6 +85,7 @@ func (p part) names() []string {
 }
 
 func main() {
+	rig.ServeDisk()
 	o, list, err := parseFlags()
 	switch {
 	case err != nil:
