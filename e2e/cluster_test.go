@@ -63,6 +63,11 @@ func (c *cluster) id(s *server) int {
 // healthy waits until the cluster says so of all its nodes.
 func (c *cluster) healthy(s *server, nodes int) time.Duration {
 	c.t.Helper()
+	defer func() {
+		if c.t.Failed() {
+			c.t.Logf("status at %s:\n%s", s.api(), s.try("status").out)
+		}
+	}()
 	return eventually(c.t, fmt.Sprintf("%d nodes up and healthy", nodes), func() bool {
 		// The catalog may be away for a moment.
 		r := s.try("node", "ls", "-o", "json")
