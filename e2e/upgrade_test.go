@@ -362,9 +362,17 @@ func (u *upgrade) goBackAndForth(released string) {
 	u.restart(2, released)
 	u.progress()
 	u.checkMedia()
-	for i := range u.all {
-		u.restart(i, atollPath)
+	u.all[0].stop()
+	u.all[0].program = atollPath
+	u.all[0].start()
+	if released == releasedProgram(u.t) { // A primary of 0.1.0 does not clear the medium-incomplete that a newer one has left.
+		u.awaitUp(u.all[1], upgradeServers)
+		u.progress()
+		u.serveFrom(0)
 	}
+	u.healthy(u.all[0], upgradeServers)
+	u.restart(1, atollPath)
+	u.restart(2, atollPath)
 	u.progress()
 }
 
