@@ -56,7 +56,7 @@ func (r *codedReader) read(ctx context.Context, shard int, at atoll.BlockNo, dst
 	n := r.n
 	n.hedges.earn(len(dst))
 	p, err := n.peer(r.ids[shard])
-	if err == nil && p.local && !p.load.slow(n.epoch) && !n.suspected(p.id) {
+	if err == nil && p.local && !p.load.slow(n.epoch) && !n.suspected(p) {
 		if err = n.readShard(ctx, p, r, shard, at, dst, sums); err != nil {
 			err = r.rebuild(ctx, shard, at, dst, readTally{}.with(err), nil, false)
 			addSums(dst, sums)
@@ -72,7 +72,7 @@ func (r *codedReader) read(ctx context.Context, shard int, at atoll.BlockNo, dst
 // readAny is read where the node may be slow or cannot be reached.
 func (r *codedReader) readAny(ctx context.Context, p *peer, err error, shard int, at atoll.BlockNo, dst []byte) error {
 	n := r.n
-	if err != nil || n.suspected(p.id) {
+	if err != nil || n.suspected(p) {
 		return r.rebuild(ctx, shard, at, dst, readTally{}, nil, err == nil)
 	}
 	own := make(chan shardAnswer, 1)
@@ -122,12 +122,17 @@ func (t readTally) with(err error) readTally {
 	return t
 }
 
-func (n *Nodes) suspected(id atoll.NodeID) bool {
+// suspected reports whether a node is down or has failed lately. One that is only slow still serves its shard, because
+// decoding would fetch several times the bytes.
+func (n *Nodes) suspected(p *peer) bool {
+	if n.leaseLost(p) {
+		return true
+	}
 	if !n.anySuspects() {
 		return false
 	}
-	suspect, _ := n.doubt(id, time.Now(), Ordinary)
-	return suspect
+	suspect, _ := n.doubt(p.id, time.Now(), Ordinary)
+	return suspect && n.failed(n.State().Nodes[p.id])
 }
 
 // readShard reads from one shard, and has it repaired when it is damaged.
@@ -264,7 +269,7 @@ func (r *codedReader) others(shard int, tally *readTally) (peers []*peer, order 
 			continue
 		}
 		peers[k], keys[k] = p, p.load.cost()
-		if r.n.suspected(id) {
+		if r.n.suspected(p) {
 			keys[k] += int64(time.Hour)
 		}
 		order = append(order, k)

@@ -40,6 +40,7 @@ func (n *queuedNode) Read(ctx context.Context, _ atoll.SegmentID, _ atoll.BlockN
 
 // queuedCluster has three remote nodes with one segment.
 type queuedCluster struct {
+	cluster *fakeCluster
 	view    *Nodes
 	nodes   map[atoll.NodeID]*queuedNode
 	seg     atoll.SegmentID
@@ -49,7 +50,7 @@ type queuedCluster struct {
 func newQueuedCluster(t *testing.T, perRead time.Duration) *queuedCluster {
 	c := newFakeCluster(t, 3)
 	set, _ := c.EnsureCopyset(t.Context(), []atoll.NodeID{1, 2, 3})
-	q := &queuedCluster{view: c.view, nodes: map[atoll.NodeID]*queuedNode{}, seg: atoll.SegmentID{Medium: 1, Ordinal: 3, Copyset: set.ID}}
+	q := &queuedCluster{cluster: c, view: c.view, nodes: map[atoll.NodeID]*queuedNode{}, seg: atoll.SegmentID{Medium: 1, Ordinal: 3, Copyset: set.ID}}
 	for id := range c.nodes {
 		c.view.RemoveLocal(id)
 		q.nodes[id] = &queuedNode{perRead: perRead, fetched: &q.fetched}
@@ -92,6 +93,25 @@ func TestHedgesKeepToTheirBudget(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestReadsAvoidDownNodesButNotSlowShards(t *testing.T) {
+	for _, coded := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			q, dst := newQueuedCluster(t, time.Millisecond), make([]byte, atoll.BlockSize)
+			q.view.Suspect(1, atoll.ErrTimeout)
+			if err := q.read(t.Context(), coded, dst); err != nil || q.fetched.Load() != atoll.BlockSize {
+				t.Errorf("coded %v, beside a slow node: %d bytes fetched, %v", coded, q.fetched.Load(), err)
+			}
+			time.Sleep(maxSuspicion)
+			q.nodes[1].occupy(time.Minute)
+			q.cluster.editNode(1, func(n *catalog.Node) { n.Up = false })
+			began := time.Now()
+			if err := q.read(t.Context(), coded, dst); err != nil || time.Since(began) > time.Millisecond {
+				t.Errorf("coded %v, beside a down node: %v after %v", coded, err, time.Since(began))
+			}
+		})
 	}
 }
 

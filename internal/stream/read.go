@@ -80,6 +80,9 @@ func (n *Nodes) order(seg atoll.SegmentID, members []atoll.NodeID, list *[atoll.
 		} else if p.load.preferred(n.epoch) {
 			key -= int64(time.Minute)
 		}
+		if n.leaseLost(p) {
+			key += int64(time.Hour)
+		}
 		if n.anySuspects() {
 			if now.IsZero() {
 				now = time.Now()
@@ -97,6 +100,9 @@ func (n *Nodes) order(seg atoll.SegmentID, members []atoll.NodeID, list *[atoll.
 	}
 	return count
 }
+
+// leaseLost reports whether a node belongs to another server that has no lease, as the last primary after a takeover.
+func (n *Nodes) leaseLost(p *peer) bool { return !p.local && !n.State().Nodes[p.id].Up }
 
 func (n *Nodes) anySuspects() bool {
 	n.mu.RLock()
