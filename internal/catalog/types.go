@@ -215,6 +215,16 @@ type Process struct {
 	Unreachable []string `json:"unreachable,omitempty"`
 	// Challenged is set by another process, through Catalog.Challenge.
 	Challenged bool `json:"challenged,omitempty"`
+	// ClientAPI is the API's address on the clients' network, if that is not the servers'.
+	ClientAPI string `json:"clientApi,omitempty"`
+}
+
+// APIForClients returns the address of the API that clients are given.
+func (p Process) APIForClients() string {
+	if p.ClientAPI != "" {
+		return p.ClientAPI
+	}
+	return p.API
 }
 
 // Duty is what a server has to do as an owner, as it last said.

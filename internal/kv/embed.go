@@ -10,7 +10,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -43,6 +42,12 @@ type EtcdOptions struct {
 	// a directory of mode 0700.
 	PeerGate   *tls.Config
 	PeerSocket string
+	// PeerDial, with PeerGate, lets a member that waits for a quorum search for members whose addresses
+	// have changed. Seeds are further peer addresses at which it asks.
+	PeerDial *tls.Config
+	Seeds    []string
+	// WaitHint is logged as advice while the member waits for a quorum.
+	WaitHint string
 
 	// ClientSocket is the path of a Unix socket for clients on this machine, in
 	// a directory of mode 0700; empty: none. Clients in this process need none.
@@ -140,7 +145,7 @@ func StartEtcd(ctx context.Context, opts EtcdOptions) (*EtcdServer, error) {
 		s.lock.Close()
 		return nil, fmt.Errorf("start etcd member %s in %s: %w: %w", opts.Name, opts.Dir, err, atoll.ErrIO)
 	}
-	if err := s.awaitReady(ctx, opts.Log); err != nil {
+	if err := s.awaitReady(ctx, opts); err != nil {
 		s.quiet.Store(true)
 		s.e.Server.HardStop() // Close would wait until the member is ready or has stopped.
 		s.closeGate()
@@ -153,9 +158,10 @@ func StartEtcd(ctx context.Context, opts EtcdOptions) (*EtcdServer, error) {
 }
 
 // awaitReady waits until the member has joined a quorum, and logs whom it waits for.
-func (s *EtcdServer) awaitReady(ctx context.Context, log *slog.Logger) error {
+func (s *EtcdServer) awaitReady(ctx context.Context, opts EtcdOptions) error {
 	ctx, done := context.WithTimeout(ctx, etcdStart)
 	defer done()
+	defer s.exchangeAddresses(ctx, opts)()
 	report := time.After(etcdStart / 10)
 	for {
 		select {
@@ -168,8 +174,8 @@ func (s *EtcdServer) awaitReady(ctx context.Context, log *slog.Logger) error {
 		case <-ctx.Done():
 			return fmt.Errorf("wait for the other members %v to elect a leader: %w: %w", s.peers(), ctx.Err(), atoll.ErrUnavailable)
 		case <-report:
-			if peers := s.peers(); log != nil && len(peers) > 0 {
-				log.Warn("waiting for a majority of the controllers", "others", peers)
+			if peers := s.peers(); opts.Log != nil && len(peers) > 0 {
+				opts.Log.Warn("waiting for a majority of the controllers", "others", peers, "hint", opts.WaitHint)
 			}
 		}
 	}
@@ -286,28 +292,6 @@ func (s *EtcdServer) Members(ctx context.Context) ([]Member, error) { return s.K
 
 // ID returns the member's number in its cluster.
 func (s *EtcdServer) ID() uint64 { return uint64(s.e.Server.MemberID()) }
-
-// Announce tells the other members where this one is to be reached, if its address
-// has changed since it told them last.
-func (s *EtcdServer) Announce(ctx context.Context) error {
-	if s.addr == "" {
-		return nil
-	}
-	members, err := s.Members(ctx)
-	if err != nil {
-		return err
-	}
-	ctx, done := bound(ctx)
-	defer done()
-	for _, m := range members {
-		if m.ID == s.ID() && !slices.Contains(m.Peers, s.addr) {
-			if _, err := s.client.MemberUpdate(ctx, m.ID, []string{"https://" + s.addr}); err != nil {
-				return fmt.Errorf("announce the address of etcd member %x: %w", m.ID, kind(err))
-			}
-		}
-	}
-	return nil
-}
 
 // noteMany has the next start of the member leave time for elections among many.
 func (s *EtcdServer) noteMany() error {

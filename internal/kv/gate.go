@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/host"
@@ -33,6 +34,8 @@ type peerGate struct {
 		sync.Mutex
 		conns map[net.Conn]string // that were let in, with the peer's IP address
 	}
+
+	addresses atomic.Pointer[addressBook] // addresses is nil until etcd has started.
 }
 
 const (
@@ -48,7 +51,7 @@ func openGate(opts EtcdOptions) (*peerGate, error) {
 		return nil, fmt.Errorf("listen for other members: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	g := &peerGate{l: l, tls: opts.PeerGate, socket: opts.PeerSocket, lobby: host.NewLobby(gateLobby), log: opts.Log, ctx: ctx, cancel: cancel}
+	g := &peerGate{l: l, tls: offerAddressALPN(opts.PeerGate), socket: opts.PeerSocket, lobby: host.NewLobby(gateLobby), log: opts.Log, ctx: ctx, cancel: cancel}
 	if g.log == nil {
 		g.log = slog.New(slog.DiscardHandler)
 	}
@@ -92,6 +95,13 @@ func (g *peerGate) pass(c net.Conn) error {
 	g.lobby.Leave(c)
 	if err != nil {
 		return err
+	}
+	if t.ConnectionState().NegotiatedProtocol == addressALPN {
+		book := g.addresses.Load()
+		if book != nil {
+			book.answer(t)
+		}
+		return nil
 	}
 	defer g.enter(c)()
 	up, err := host.TCP{}.Dial(ctx, "unix:"+g.socket)

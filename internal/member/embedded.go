@@ -26,7 +26,7 @@ func (s *Membership) OpenCatalog(ctx context.Context) (err error) {
 	defer cancel()
 	cat, err := s.loadCatalog(ctx, kv)
 	if Unreached(err) && len(s.office.tunnels()) > 0 {
-		return fmt.Errorf("wait for a majority of the controllers %v: %w", s.home.otherKnown(s.cfg), err)
+		return fmt.Errorf("wait for a majority of the controllers %v: %w; %s", s.home.otherKnown(s.cfg), err, newAddressesHint)
 	}
 	if err != nil {
 		return err
@@ -117,6 +117,7 @@ func (s *Membership) startEtcd(ctx context.Context) (*kv.EtcdServer, error) {
 			ServerName: "localhost",
 		}
 		o.PeerGate, o.PeerSocket = s.home.Identity.PeerTLS(), s.home.socket("peer.sock")
+		o.PeerDial, o.Seeds, o.WaitHint = s.home.Identity.ClientTLS(""), s.cfg.seeds(2), newAddressesHint
 	}
 	if o.PeerAddr != "" {
 		if err := host.WriteFile(o.PeerTLS.CA, s.home.Identity.Member().Trusted()); err != nil {

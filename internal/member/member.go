@@ -92,15 +92,14 @@ func (h *Home) Controls(cfg *Config) bool {
 }
 
 // known lists where controllers may be reached: those that were known last, and the
-// server that the configuration names.
+// first servers that the configuration names, unless it names a known one.
 func (h *Home) known(cfg *Config) []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	out := slices.Clone(h.rec.Members)
-	if cfg.Join != "" {
-		if m := listen.PortAfter(cfg.Join, 1); !slices.Contains(out, m) {
-			out = append(out, m)
-		}
+	seeds := cfg.seeds(1)
+	if !slices.ContainsFunc(seeds, func(addr string) bool { return slices.Contains(out, addr) }) {
+		out = append(out, seeds[:min(len(seeds), maxMembers)]...)
 	}
 	return out
 }
@@ -416,14 +415,8 @@ func (c *Config) names() []string {
 	if err == nil {
 		add(name)
 	}
-	add(c.Advertise)
 	for _, name := range c.clientNames() {
 		add(name)
-	}
-	for _, addr := range []string{c.Listen, c.NBD} {
-		if host, _, err := net.SplitHostPort(addr); err == nil {
-			add(host)
-		}
 	}
 	return hosts
 }
@@ -435,7 +428,9 @@ func (c *Config) requiredNames() []string {
 
 // clientNames are the names that the settings give to clients. Some may be empty.
 func (c *Config) clientNames() []string {
-	return slices.Concat([]string{c.RedisHost, c.S3Host}, c.SharedNames, c.S3Domains)
+	apiHost, _, _ := net.SplitHostPort(c.Listen)
+	nbdHost, _, _ := net.SplitHostPort(c.NBD) // "none" has no host.
+	return slices.Concat([]string{c.Advertise, c.ClientAdvertise, c.RedisHost, c.S3Host}, c.SharedNames, c.S3Domains, []string{apiHost, nbdHost})
 }
 
 // wildcards are the names of buckets as hosts. There are none below the format level from which every controller signs them.

@@ -25,6 +25,8 @@ type Config struct {
 	Listen, Advertise, NBD string
 	RedisHost              string // RedisHost is how Redis clients reach the server.
 	S3Host                 string // S3Host is the host of the address for S3 clients.
+	ClientAdvertise        string
+	Peers                  []string
 	Join, Token            string
 	SharedNames, S3Domains []string
 

@@ -539,7 +539,7 @@ func (s *Membership) ListControllers(ctx context.Context, _ *atollv1.ListControl
 		}
 		for _, p := range st.Processes {
 			if m.Name != "" && p.Member == m.Name {
-				c.Host, c.Api, c.Up, c.Leader = p.Host, p.API, true, st.Leaders[ControllerRole] == p.ID
+				c.Host, c.Api, c.Up, c.Leader = p.Host, p.APIForClients(), true, st.Leaders[ControllerRole] == p.ID
 			}
 		}
 		out.Controllers = append(out.Controllers, c)
@@ -642,7 +642,7 @@ func (s *Membership) RemoveController(ctx context.Context, r *atollv1.RemoveCont
 func (s *Membership) server(name string) (catalog.Process, error) {
 	var found []catalog.Process
 	for _, p := range s.cat.State().Processes {
-		if name != "" && (p.Member == name || p.API == name || p.Host == name) {
+		if name != "" && (p.Member == name || p.API == name || p.ClientAPI == name || p.Host == name) {
 			found = append(found, p)
 		}
 	}

@@ -30,7 +30,7 @@ func (rt *Router) ServerNamed(text string) (catalog.Process, error) {
 			continue
 		}
 		all = append(all, p.API)
-		if p.ID.String() == text || p.API == text {
+		if p.ID.String() == text || p.API == text || p.APIForClients() == text {
 			return p, nil
 		}
 		if p.Host == text || p.Member == text && text != "" || len(text) >= 6 && strings.HasPrefix(p.ID.String(), text) {

@@ -68,6 +68,9 @@ type Config struct {
 	Peers          []string
 	PeerSecretFile string
 
+	// ClientAdvertise is the host that clients are told for listeners on a wildcard address, if it is not Advertise.
+	ClientAdvertise string
+
 	RedisAdvertise string               // RedisAdvertise is the host that Sentinel clients are told, if it is not the default.
 	RedisPorts     redisfront.PortRange // RedisPorts are given to the databases that Sentinel clients ask for.
 
@@ -194,6 +197,8 @@ func settings() []setting {
 	add("listen", "127.0.0.1:7400", "address of the control API (TLS only beyond loopback); the next two ports carry traffic between servers", s, g)
 	s, g = str(func(c *Config) *string { return &c.Advertise })
 	add("advertise", "", "host name or address at which other servers reach this one (default: that of --listen)", s, g)
+	s, g = str(func(c *Config) *string { return &c.ClientAdvertise })
+	add("client-advertise", "", "host name or address that clients are given for ports on a wildcard address, if servers have a network of their own (default: --advertise)", s, g)
 	s, g = strs(func(c *Config) *[]string { return &c.SharedNames })
 	add("shared-name", "", "host name or address of a load balancer in front of the servers; repeatable: the certificate carries all, and printed URLs the first", s, g).list = true
 	s, g = str(func(c *Config) *string { return &c.PublicCert })
@@ -217,7 +222,7 @@ func settings() []setting {
 	s, g = str(func(c *Config) *string { return &c.RedisAuth })
 	add("redis-auth", "", "users makes Redis clients log in on loopback too (default: there, a client that does not log in is root)", s, g)
 	s, g = str(func(c *Config) *string { return &c.RedisAdvertise })
-	add("redis-advertise", "", "host name or address at which Sentinel clients reach this server (default: that of --redis, or else --advertise)", s, g)
+	add("redis-advertise", "", "host name or address at which Sentinel clients reach this server (default: that of --redis, or else --client-advertise)", s, g)
 	add("redis-ports", "21000-21999", "TCP ports for the databases that Sentinel clients ask for, one for each name, or none",
 		func(c *Config, v string) error { return c.RedisPorts.Set(v) }, func(c *Config) string { return c.RedisPorts.String() })
 	s, g = str(func(c *Config) *string { return &c.S3 })
@@ -229,7 +234,7 @@ func settings() []setting {
 	s, g = boolean(func(c *Config) *bool { return &c.PrivateMetrics })
 	add("private-metrics", "false", "show the metrics that name media only to administrators who log in", s, g).boolean = true
 	s, g = str(func(c *Config) *string { return &c.Join })
-	add("join", "", "API address of a server in the cluster to join", s, g)
+	add("join", "", "API address of a server in the cluster to join; later, where to look for controllers whose addresses have changed", s, g)
 	s, g = str(func(c *Config) *string { return &c.Token })
 	add("token", "", `join token from "atoll token create"`, s, g).secret = true
 	s, g = strs(func(c *Config) *[]string { return &c.Peers })
@@ -588,7 +593,7 @@ func (c *Config) memberConfig() *member.Config {
 	return &member.Config{
 		Data: c.Data, Host: c.Host, Roles: c.Roles, Listen: c.Listen, Advertise: c.Advertise, NBD: c.NBD, Join: c.Join, Token: c.Token,
 		Etcd: c.Etcd, EtcdCA: c.EtcdCA, EtcdCert: c.EtcdCert, EtcdKey: c.EtcdKey, EtcdUser: c.EtcdUser, EtcdPassword: c.EtcdPassword,
-		RedisHost: c.redisHost(), S3Host: s3Host, S3Domains: c.S3Domains,
+		RedisHost: c.redisHost(), S3Host: s3Host, S3Domains: c.S3Domains, ClientAdvertise: c.ClientAdvertise, Peers: c.Peers,
 		EtcdPasswordFile: c.EtcdPasswordFile, EtcdQuota: c.EtcdQuota, EtcdMaintain: c.EtcdMaintain, SharedNames: c.SharedNames,
 	}
 }

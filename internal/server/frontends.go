@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"net"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/frontend"
@@ -23,7 +24,7 @@ func (s *Server) newFrontends() []frontend.Frontend {
 	c := s.cfg
 	s.nbd = nbdfront.New(nbdfront.Config{
 		Volumes: s.exports, Nodes: s.nodes,
-		Addr: s.nbdTCP(), Socket: s.nbdSocket(), Reach: s.self.Reach, Login: loginChoice(c.NBDAuth), TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSCA: c.TLSCA,
+		Addr: s.nbdTCP(), Socket: s.nbdSocket(), Reach: s.nbdClientAddr, Login: loginChoice(c.NBDAuth), TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSCA: c.TLSCA,
 	})
 	s.redis = redisfront.New(redisfront.Config{
 		Addr: c.Redis, Optional: c.origins["redis"] == "default", Login: c.RedisAuth == "users", Host: c.redisHost(), Ports: c.RedisPorts,
@@ -86,7 +87,27 @@ func (s *Server) openGateways() (open []health.OpenGateway) {
 
 // redisHost returns the host that Sentinel clients are told for this server.
 func (c *Config) redisHost() string {
-	return cmp.Or(c.RedisAdvertise, redisfront.ClientHost(c.Redis, c.Listen, c.Advertise))
+	return cmp.Or(c.RedisAdvertise, redisfront.ClientHost(c.advertised(c.Redis), c.Listen, c.Advertise))
+}
+
+// advertised replaces a wildcard host with client-advertise, if that is set.
+func (c *Config) advertised(addr string) string {
+	host, port, err := net.SplitHostPort(addr)
+	wildcard := err == nil && (host == "" || net.ParseIP(host).IsUnspecified())
+	if !wildcard || c.ClientAdvertise == "" {
+		return addr
+	}
+	return net.JoinHostPort(c.ClientAdvertise, port)
+}
+
+// nbdClientAddr returns NBD's address for clients. It takes the host from the settings, as the certificate does.
+func (s *Server) nbdClientAddr(bound string) string {
+	host, _, _ := net.SplitHostPort(s.self.ClientAddr(s.cfg.NBD))
+	_, port, err := net.SplitHostPort(bound)
+	if host == "" || err != nil {
+		return bound
+	}
+	return net.JoinHostPort(host, port)
 }
 
 func (s *Server) nbdSocket() string {

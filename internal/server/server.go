@@ -378,12 +378,14 @@ func (s *Server) openSession(ctx, _ context.Context) error {
 		return err
 	}
 	self := catalog.Process{
-		Host: name, PID: os.Getpid(), Roles: s.membership.Roles(), Member: s.home.ID(), Level: s.opts.level, API: s.self.Reach(s.cfg.Listen), NBD: s.self.Reach(s.nbdTCP()),
+		Host: name, PID: os.Getpid(), Roles: s.membership.Roles(), Member: s.home.ID(), Level: s.opts.level, API: s.self.Reach(s.cfg.Listen), NBD: s.self.ClientAddr(s.nbdTCP()),
 		Wire: s.self.Reach(s.members.Addr()), Version: s.opts.Version, Started: s.started.UTC(), Copies: s.cfg.Replicas, FollowsSwaps: true,
 		Keys: s.keys.IDs(), BindsKeys: true,
 	}
 	if s.opts.offline {
 		self.API, self.NBD = "", ""
+	} else if s.cfg.ClientAdvertise != "" {
+		self.ClientAPI = s.self.ClientAddr(s.cfg.Listen)
 	}
 	if lost := s.session(); lost != nil { // A new session repairs no link.
 		self.Probes, self.Unreachable = lost.Process().Probes, lost.Process().Unreachable

@@ -25,8 +25,15 @@ func (c *Config) checkSharedNames() error {
 		return c.refuse("shared-name", "want at most %d names", maxSharedNames)
 	}
 	hostName := regexp.MustCompile(`^\w[\w-]*(\.\w[\w-]*)*$`)
+	invalid := func(name string) bool {
+		ip := net.ParseIP(name)
+		return ip.IsUnspecified() || ip == nil && !hostName.MatchString(name) || len(name) > maxSharedNameBytes
+	}
+	if c.ClientAdvertise != "" && invalid(c.ClientAdvertise) {
+		return c.refuse("client-advertise", "want one IP address or a host name of at most %d characters, without a port", maxSharedNameBytes)
+	}
 	for _, name := range c.SharedNames {
-		if ip := net.ParseIP(name); ip.IsUnspecified() || ip == nil && !hostName.MatchString(name) || len(name) > maxSharedNameBytes {
+		if invalid(name) {
 			return c.refuse("shared-name", "%q: want one IP address or a host name of at most %d characters, without a port", name, maxSharedNameBytes)
 		}
 	}

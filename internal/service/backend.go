@@ -59,6 +59,8 @@ type Options struct {
 	Mounts ClientLister
 	// S3Addr returns the address for S3 clients, or "".
 	S3Addr func() string
+	// Advertised returns the address that clients are given for a listener.
+	Advertised func(addr string) string
 	// Settings lists the server's settings.
 	Settings func() []*atollv1.Setting
 	// Voters lists the servers whose etcd members vote.
@@ -302,7 +304,7 @@ func (b *Backend) servedBy(h catalog.Head) (id, name string) {
 	}
 	for _, q := range all {
 		if q.Host == p.Host && q.ID != p.ID && p.API != "" {
-			return p.ID.String(), p.API
+			return p.ID.String(), p.APIForClients()
 		}
 	}
 	return p.ID.String(), p.Host

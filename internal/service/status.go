@@ -128,12 +128,12 @@ func (b *Backend) describeCluster(st *catalog.State, out *atollv1.GetStatusRespo
 	out.Classes = b.classSpaces(st)
 	for _, p := range st.Processes {
 		out.Processes = append(out.Processes, &atollv1.Process{
-			Id: p.ID.String(), Host: p.Host, Pid: int32(p.PID), Roles: p.Roles, Api: p.API, Nbd: p.NBD, Wire: p.Wire,
+			Id: p.ID.String(), Host: p.Host, Pid: int32(p.PID), Roles: p.Roles, Api: p.APIForClients(), Nbd: p.NBD, Wire: p.Wire,
 			Version: p.Version, Started: timestamppb.New(p.Started), Answering: p.ID == b.session().ID(),
 			Media: int32(p.Duty.Media), Work: p.Duty.Work,
 		})
 		if last := out.Processes[len(out.Processes)-1]; last.Answering {
-			last.Redis, last.S3 = b.opts.Redis.Addr(), b.opts.S3Addr()
+			last.Redis, last.S3 = b.opts.Advertised(b.opts.Redis.Addr()), b.opts.Advertised(b.opts.S3Addr())
 		}
 	}
 	sort.Slice(out.Processes, func(i, j int) bool {

@@ -60,7 +60,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 func gateways(st *catalog.State) (addrs []string) {
 	for _, p := range st.Processes {
 		if slices.Contains(p.Roles, "gateway") {
-			addrs = append(addrs, p.API)
+			addrs = append(addrs, p.APIForClients())
 		}
 	}
 	slices.Sort(addrs)

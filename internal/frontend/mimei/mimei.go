@@ -266,7 +266,7 @@ func (m mimeiBackend) Cluster(context.Context) (mimei.Cluster, error) {
 	out := mimei.Cluster{ID: st.Cluster.ID.String(), Server: m.Session().ID().String(), Version: m.Version, CA: m.Identity.Member().CAHash(), Servers: []string{}}
 	for _, p := range st.Processes {
 		if p.API != "" {
-			out.Servers = append(out.Servers, p.API)
+			out.Servers = append(out.Servers, p.APIForClients())
 		}
 	}
 	return out, nil
