@@ -129,6 +129,7 @@ type VolumeInfo struct {
 
 	Class, ColdClass string // These fields are as in CreateOptions.
 	ColdAfter        time.Duration
+	MinReplicas      int
 }
 
 func volumeInfo(v *atollv1.Volume) VolumeInfo {
@@ -136,7 +137,16 @@ func volumeInfo(v *atollv1.Volume) VolumeInfo {
 		Name: v.Name, Size: v.SizeBytes, Replicas: int(v.Replicas), Cache: v.Cache, Owner: v.Owner, Description: v.Description,
 		Created: v.Created.AsTime(), Parent: v.Parent, Versions: int(v.GetVersions()), Last: v.GetLast(), Release: v.GetRelease(),
 		URLs: v.Urls, Properties: v.Properties, Class: v.DiskClass, ColdClass: v.ColdClass, ColdAfter: v.ColdAfter.AsDuration(),
+		MinReplicas: int(v.MinReplicas),
 	}
+}
+
+// SetMinReplicas changes CreateOptions.MinReplicas of a volume, file system or database. Lowering it
+// releases the writes that wait.
+func (c *Client) SetMinReplicas(ctx context.Context, name string, n int) error {
+	minimum := int32(n)
+	_, err := c.api.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, MinReplicas: &minimum})
+	return err
 }
 
 // CreateOptions are what a new volume may have.
@@ -150,6 +160,8 @@ type CreateOptions struct {
 	Class     string        // Class is the disk class that takes the writes, or empty for any.
 	ColdClass string        // ColdClass is the disk class that takes sealed data, or empty for none.
 	ColdAfter time.Duration // Sealed data goes to ColdClass at this age.
+
+	MinReplicas int // Writes wait rather than go to fewer replicas. 0 selects the cluster's minimum.
 }
 
 // Create makes a volume that reads as zeros. It takes room only as it is
@@ -162,6 +174,7 @@ func (c *Client) Create(ctx context.Context, name string, size int64, o *CreateO
 	resp, err := c.api.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{
 		Name: name, SizeBytes: size, Replicas: int32(o.Replicas), Cache: o.Cache, Description: o.Description,
 		Owner: o.Owner, Properties: o.Properties, DiskClass: o.Class, ColdClass: o.ColdClass, ColdAfter: durationpb.New(o.ColdAfter),
+		MinReplicas: int32(o.MinReplicas),
 	})
 	if err != nil {
 		return VolumeInfo{}, err

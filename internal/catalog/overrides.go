@@ -14,6 +14,9 @@ type Overrides struct {
 	RepairAfter time.Duration `json:"repairAfter,omitempty"`
 	RepairRate  *int64        `json:"repairRate,omitempty"` // The rate is in bytes a second, and 0 is no limit.
 	LogLevel    *slog.Level   `json:"logLevel,omitempty"`
+
+	ReplicaTimeout time.Duration `json:"replicaTimeout,omitempty"`
+	MinReplicas    int           `json:"minReplicas,omitempty"` // It applies to media without a minimum of their own.
 }
 
 // ChangeOverrides calls change with the current record, perhaps several times, and stores the result

@@ -24,9 +24,14 @@ func (a *App) configVerbs() []*cobra.Command {
 	return []*cobra.Command{{
 		Use:   "set SETTING VALUE",
 		Short: "Change a setting at all servers, without a restart",
-		Long: `Change repair-after, repair-rate or log-level at all servers. The value takes
-effect immediately, outlasts restarts, and overrides each server's own setting
-until "atoll config unset". Servers of 0.2.0 and older ignore it.`,
+		Long: `Change replica-timeout, repair-after, repair-rate or log-level at all servers.
+The value takes effect immediately, outlasts restarts, and overrides each
+server's own setting until "atoll config unset". Servers of 0.2.0 and older
+ignore it, and those of 0.3.0 ignore replica-timeout.
+
+min-replicas can only be set here. Writes wait while fewer replicas than that
+can be written. It applies to the media without a minimum of their own, up to
+their number of replicas.`,
 		Args:    cobra.ExactArgs(2),
 		Example: "  atoll config set repair-rate 50M\n  atoll config set log-level debug",
 		RunE: func(cmd *cobra.Command, args []string) error {

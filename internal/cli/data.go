@@ -100,6 +100,7 @@ func addCreateFlags(cmd *cobra.Command, req *atollv1.CreateVolumeRequest) {
 	cmd.Flags().Int32Var(&req.Replicas, "replicas", 0, "number of replicas, as in volume create")
 	cmd.Flags().StringVar(&req.Cache, "cache", "", "cache mode, as in volume create")
 	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "replicas=N or ec=K+M, as in volume create")
+	addMinReplicasFlag(cmd, &req.MinReplicas)
 	addClassFlags(cmd, req)
 }
 

@@ -106,6 +106,7 @@ func (a *App) kindCreate(k kind, more func(*atollv1.CreateVolumeRequest)) *cobra
 					return err
 				}
 				a.noteIgnoredClasses(req.DiskClass, req.ColdClass, r)
+				a.noteIgnoredMinimum(req.MinReplicas, r)
 				return a.Show(r, func() {
 					fmt.Fprintf(a.Out, "%s: %s, %s%s\n", r.Name, k.name, redundancy(r), spaced(first(r.Urls)))
 				})
@@ -116,6 +117,7 @@ func (a *App) kindCreate(k kind, more func(*atollv1.CreateVolumeRequest)) *cobra
 	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "replicas=N, or ec=K+M to erasure-code sealed segments into K data and M parity shards on separate nodes")
 	cmd.Flags().StringVar(&req.Description, "description", "", "description, shown in listings")
 	cmd.Flags().StringVar(&req.Owner, "owner", "", "owner (default: you)")
+	addMinReplicasFlag(cmd, &req.MinReplicas)
 	addClassFlags(cmd, req)
 	return cmd
 }

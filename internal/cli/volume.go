@@ -97,6 +97,7 @@ func (a *App) volumeCreate() *cobra.Command {
 				}
 				v := r
 				a.noteIgnoredClasses(req.DiskClass, req.ColdClass, v)
+				a.noteIgnoredMinimum(req.MinReplicas, v)
 				return a.Show(v, func() {
 					fmt.Fprintf(a.Out, "%s: %s, thin, %s%s\n", v.Name, a.Size(v.SizeBytes), redundancy(v), a.address(v))
 				})
@@ -109,6 +110,7 @@ func (a *App) volumeCreate() *cobra.Command {
 	cmd.Flags().StringVar(&req.Description, "description", "", "description, shown in listings")
 	cmd.Flags().StringVar(&sizeText, "size", "", "volume size, instead of SIZE")
 	cmd.Flags().StringVar(&req.Owner, "owner", "", "owner (default: you)")
+	addMinReplicasFlag(cmd, &req.MinReplicas)
 	addClassFlags(cmd, &req)
 	layout.add(cmd)
 	return cmd
@@ -229,13 +231,14 @@ func (a *App) volumeResize() *cobra.Command {
 // redundancy says how a volume is kept.
 func redundancy(v *atollv1.Volume) string {
 	if code, ok := strings.CutPrefix(v.Redundancy, "ec="); ok {
-		return "erasure-coded " + code + classesText(v)
+		return "erasure-coded " + code + classesText(v) + minimumText(v)
 	}
-	return plural(int(v.Replicas), "replica", "replicas") + classesText(v)
+	return plural(int(v.Replicas), "replica", "replicas") + classesText(v) + minimumText(v)
 }
 
 func (a *App) volumeSet() *cobra.Command {
 	req := &atollv1.SetRedundancyRequest{}
+	var minimum int32
 	cmd := &cobra.Command{
 		Use:   "set NAME",
 		Short: "Change a volume's redundancy or disk classes",
@@ -246,13 +249,20 @@ converted back to replicas. A higher replica count also applies to existing
 data, in the background; a lower one applies to segments written after the
 volume is next opened.
 
+With --min-replicas, writes wait instead of going to fewer replicas than that.
+Lowering it releases the writes that wait.
+
 With --class, new writes go to the nodes of that disk class, and existing data
 follows in the background. With --cold-class, sealed data goes on to a second
 class: immediately, or at the age that --cold-after gives.`,
 		Example: "  atoll volume set disk1 --redundancy ec=2+1\n  atoll volume set disk1 --redundancy replicas=3\n  atoll volume set disk1 --class ssd --cold-class hdd --cold-after 7d",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if req.Redundancy == "" && req.DiskClass == nil && req.ColdClass == nil && req.ColdAfter == nil {
+			if cmd.Flags().Changed("min-replicas") {
+				req.MinReplicas = &minimum
+			}
+			converts := req.Redundancy != "" || req.DiskClass != nil || req.ColdClass != nil || req.ColdAfter != nil
+			if !converts && req.MinReplicas == nil {
 				return client.Usagef("nothing to set; for example: %s %s --redundancy ec=2+1", cmd.CommandPath(), args[0])
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
@@ -262,16 +272,20 @@ class: immediately, or at the age that --cold-after gives.`,
 					return a.DidYouMean(ctx, c, args[0], err)
 				}
 				a.noteIgnoredClasses(req.GetDiskClass(), req.GetColdClass(), r)
+				a.noteIgnoredMinimum(minimum, r)
 				if a.Output != "table" {
 					return a.JSON(r)
 				}
 				fmt.Fprintf(a.Out, "%s: %s\n", r.Name, redundancy(r))
-				a.Hint("existing data is converted in the background; \"atoll info\" shows the progress")
+				if converts {
+					a.Hint("existing data is converted in the background; \"atoll info\" shows the progress")
+				}
 				return nil
 			})
 		},
 	}
 	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "replicas=N or ec=K+M")
+	addMinReplicasFlag(cmd, &minimum)
 	addClassChangeFlags(cmd, req)
 	return cmd
 }

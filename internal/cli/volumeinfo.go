@@ -167,9 +167,9 @@ func (a *App) printVolume(v *atollv1.Volume) {
 		a.line("image size", "%d bytes", exact)
 	}
 	if v.Redundancy == "" || strings.HasPrefix(v.Redundancy, "replicas=") {
-		a.line("replicas", "%d", v.Replicas)
+		a.line("replicas", "%d%s", v.Replicas, minimumText(v))
 	} else {
-		a.line("redundancy", "%s, %s of what is not encoded yet", v.Redundancy, plural(int(v.Replicas), "replica", "replicas"))
+		a.line("redundancy", "%s, %s of what is not encoded yet%s", v.Redundancy, plural(int(v.Replicas), "replica", "replicas"), minimumText(v))
 	}
 	a.printClassesOf(v)
 	if v.Kind != kindFS.word && v.Kind != kindDB.word {

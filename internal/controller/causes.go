@@ -89,7 +89,7 @@ func (t *tree) add(p catalog.Problem, unreadable ...atoll.NodeID) *Cause {
 // explain puts problems beneath c. Most need no fix but that of their cause.
 func (c *Cause) explain(problems ...catalog.Problem) {
 	for _, p := range problems {
-		if p.Code != string(catalog.DefectInDoubt) && p.Code != "class-missing" {
+		if p.Code != string(catalog.DefectInDoubt) && p.Code != "class-missing" && p.Code != "below-min-replicas" {
 			p.Fix = ""
 		}
 		c.Consequences = append(c.Consequences, p)
@@ -324,7 +324,7 @@ func (t *tree) anySet(is func(catalog.Copyset) bool) bool {
 // consequenceOrder lists the problems that others can explain, each after those that can explain it.
 var consequenceOrder = []string{
 	"no-leader", "controller-cut-off", "node-full", "class-missing", "data-unreadable", "shards-unreadable", "no-writes", "too-few-nodes", "too-few-for-code",
-	"replicas-missing", string(catalog.DefectInDoubt), "medium-stalled", "medium-failed",
+	"replicas-missing", string(catalog.DefectInDoubt), "below-min-replicas", "medium-stalled", "medium-failed",
 }
 
 // subordinate moves the problems with a code beneath their cause, if they have one.
@@ -380,7 +380,7 @@ func (t *tree) causeOf(code string) *Cause {
 		return with("class-full")
 	case "data-unreadable", "shards-unreadable":
 		return outage(func(set catalog.Copyset) bool { return readableMembers(t.st, set) < needs(t.st, set) })
-	case "no-writes", "too-few-nodes", "too-few-for-code":
+	case "no-writes", "too-few-nodes", "too-few-for-code", "below-min-replicas":
 		return cmp.Or(anyOutage, with(nodeReadOnly.code, nodeFull.code), with(nodeDraining.code))
 	case "replicas-missing":
 		return cmp.Or(outage(func(catalog.Copyset) bool { return true }), anyOutage, with("repair-stalled"), with(nodeReadOnly.code, "no-writes", "too-few-nodes"))

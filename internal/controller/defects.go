@@ -99,6 +99,8 @@ func Affliction(code string, n int) string {
 		return "cannot be used"
 	case "medium-stalled":
 		return "cannot be written"
+	case "below-min-replicas":
+		return has + "writes that wait for min-replicas"
 	case "repair-stalled":
 		return "cannot be copied, which holds up a repair or drain"
 	case "copy-overdue", "copy-failed":

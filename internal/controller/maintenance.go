@@ -62,6 +62,9 @@ func (a *Absence) judgeData(rest *catalog.State, nodes []atoll.NodeID) {
 			a.Warnings = append(a.Warnings, "without it, "+p.Text)
 		}
 	}
+	if writableNodes(rest) < clusterMinimum(rest) {
+		a.Obstacles = append(a.Obstacles, "without it, writes would wait for the cluster's min-replicas")
+	}
 	incomplete := 0
 	for key := range rest.Defects {
 		if key.Code == catalog.DefectIncomplete {

@@ -75,7 +75,7 @@ func NewMediaJudge(st *catalog.State) *MediaJudge {
 }
 
 func isMediumDown(p catalog.Problem) bool {
-	return hasCode("medium-failed", "medium-stalled", "key-missing")(p)
+	return hasCode("medium-failed", "medium-stalled", "below-min-replicas", "key-missing")(p)
 }
 
 // countsMediaDown reports whether a problem counts failed media instead of naming one.

@@ -106,6 +106,9 @@ func Availability(st *catalog.State, problems []catalog.Problem, voters []string
 	case slices.ContainsFunc(problems, func(p catalog.Problem) bool { return p.Code == "class-full" && p.Severity == critical }):
 		limits = append(limits, "writes of new data fail for the media of a full class")
 	}
+	if has("below-min-replicas") || writableNodes(st) < clusterMinimum(st) {
+		limits = append(limits, "writes wait for min-replicas")
+	}
 	if has(string(catalog.MirrorNoSource)) {
 		limits = append(limits, "the media of a mirror are read-only")
 	}
@@ -127,6 +130,18 @@ func Availability(st *catalog.State, problems []catalog.Problem, voters []string
 	default:
 		return all + " while servers " + listNames(needed) + " run"
 	}
+}
+
+// clusterMinimum returns the most replicas that the cluster's min-replicas demands of any medium.
+func clusterMinimum(st *catalog.State) int { return min(st.Overrides.MinReplicas, mostReplicas(st)) }
+
+func writableNodes(st *catalog.State) (count int) {
+	for _, n := range st.Nodes {
+		if takes(n) {
+			count++
+		}
+	}
+	return count
 }
 
 func isGateway(p catalog.Process) bool { return slices.Contains(p.Roles, gatewayRole) }
@@ -160,7 +175,7 @@ func indispensable(st *catalog.State, voters []string) []string {
 	}
 	require(len(voters)/2+1, slices.Collect(maps.Values(votes)))
 	require(1, gateways)
-	require(max(1, mostReplicas(st)-1), writers)
+	require(max(1, mostReplicas(st)-1, clusterMinimum(st)), writers)
 	for _, set := range st.Copysets {
 		var holders []string
 		for _, id := range set.Nodes {

@@ -20,6 +20,7 @@ const sidecarPrefix = "csi.storage.k8s.io/"
 type parameters struct {
 	kind, cache, redundancy string
 	limits                  *atollv1.Limits
+	minReplicas             *int32
 	classParameters
 }
 
@@ -58,10 +59,19 @@ func (p *parameters) setMutable(key, value string, otherKeys ...string) error {
 		p.redundancy = value
 		return nil
 	}
+	if key == "min-replicas" {
+		n, err := settings.ParseMinReplicas(value)
+		if err != nil {
+			return driver.Invalid("parameter %v", err)
+		}
+		minimum := int32(n)
+		p.minReplicas = &minimum
+		return nil
+	}
 	if slices.Contains(classKeys(), key) {
 		return p.classParameters.set(key, value)
 	}
-	known := slices.Concat(otherKeys, []string{"redundancy"}, classKeys())
+	known := slices.Concat(otherKeys, []string{"redundancy", "min-replicas"}, classKeys())
 	for _, kind := range cli.LimitKinds {
 		if known = append(known, kind.Flag); kind.Flag != key {
 			continue

@@ -101,7 +101,7 @@ func (v *Set) shut(o *Handle) error {
 		}
 	})
 	err := v.closeEngine(held, o)
-	if err == nil && o.unused {
+	if err == nil && o.unused && !o.medium.BelowMinimum() {
 		v.repack(held, o)
 	}
 	err = errors.Join(err, o.volume.Close(held))

@@ -80,8 +80,12 @@ func (l *failureLog) all() map[atoll.MediumID]mediumFailure {
 
 // MediaProblems lists the media that are down at this server, by name. It does not wait.
 func (v *Set) MediaProblems() []catalog.Problem {
-	var list []catalog.Problem
-	for _, f := range v.failures.all() {
+	waiting := v.waitingForReplicas()
+	list := slices.Collect(maps.Values(waiting))
+	for id, f := range v.failures.all() {
+		if waiting[id].Code != "" {
+			continue
+		}
 		p := catalog.Problem{
 			Code: "medium-failed", Severity: catalog.SeverityCritical, Object: f.name, Private: true,
 			Text: fmt.Sprintf("%s %q cannot be used: %v", naming.KindName(f.kind), f.name, f.err),
@@ -112,7 +116,7 @@ func (o *Handle) mustStayOpen() bool {
 		return false
 	}
 	waiting, _ := o.volume.Backlog()
-	return waiting || !o.medium.Serves()
+	return waiting || !o.medium.Serves() || o.medium.CloseWouldWait()
 }
 
 // waitsForQuorum returns medium.Options.Patient. A file system waits out a loss of quorum, but

@@ -99,6 +99,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 	if err == nil {
 		opts := v.MediumOptions()
 		opts.Force, opts.Patient = v.IsForced(rec.ID), v.waitsForQuorum(rec)
+		opts.MinReplicas = settings.MinReplicas
 		opts.Trashed = rec.State == catalog.MediumTrashed // Lookups by name never return a trashed medium.
 		if m, err = medium.Open(ctx, opts, rec.ID); err == nil && !before.Process.IsZero() && !before.Clean {
 			v.note(ctx, catalog.Event{Kind: "medium", Text: "taken over from a primary whose lease had expired", Object: rec.Name, MediumKind: rec.Kind})
@@ -108,6 +109,8 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 	}
 	if err == nil {
 		o.medium = m
+		v.loading.Store(m, nil)
+		defer v.loading.Delete(m)
 		if err = v.openVolume(ctx, o, rec); err != nil {
 			err = errors.Join(err, m.Close(ctx))
 		}

@@ -96,6 +96,9 @@ func tidyImports(ctx context.Context, o *Handle) error {
 			return fmt.Errorf("roll back import %s: %w", note.ID, err)
 		}
 	}
+	if o.medium.BelowMinimum() { // A later open removes the hidden versions.
+		return nil
+	}
 	for _, v := range o.State().Versions {
 		old := v.Props[PropTemporary] != "" && time.Since(v.Time) > keepTemporary
 		if (v.Props[propBase] != "" || old) && v.Flags&medium.FlagDeleting == 0 {

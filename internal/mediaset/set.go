@@ -98,6 +98,7 @@ type Set struct {
 	}
 
 	failures failureLog
+	loading  sync.Map // Its keys are the *medium.Medium whose contents are being opened.
 }
 
 // New returns an empty set, and registers its metrics.

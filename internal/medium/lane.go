@@ -67,8 +67,8 @@ func (m *Medium) openLane(ctx context.Context, id catalog.Lane) (*stream.Writer,
 	}
 	w, err := stream.OpenWriter(stream.WriterOptions{
 		Class: class, Grow: m.Info().Policy.Segment == 0, Replicas: func() int { return m.Info().Policy.Replicas },
-		DiskClass: func() string { return m.Info().Policy.Class },
-		Nodes:     m.opts.Nodes, Registry: registry{m}, Medium: m.id, Epoch: m.epoch, Lane: id, Seq: l.seq,
+		DiskClass: func() string { return m.Info().Policy.Class }, MinReplicas: m.minimumForWriter,
+		Nodes: m.opts.Nodes, Registry: registry{m}, Medium: m.id, Epoch: m.epoch, Lane: id, Seq: l.seq,
 		Cipher: m.cipher, Policy: m.policy(), Lease: m.lease, Patient: m.opts.Patient, Idle: m.opts.Idle, Log: m.log, Metrics: m.opts.Streams,
 	})
 	if err != nil {

@@ -40,6 +40,8 @@ type Options struct {
 	// Patient reports whether appends and reads wait for a lease in doubt for
 	// stream.MaxOutage instead of atoll.RequestTimeout. Nil: never.
 	Patient func() bool
+	// MinReplicas returns the number of replicas below which a medium's appends wait, or 0. It may be nil.
+	MinReplicas func(*catalog.State, *catalog.Medium) int
 	// Wait is how long Open waits for another owner's lease to end; 0 means a
 	// little more than atoll.LeaseTTL.
 	Wait time.Duration
@@ -115,6 +117,8 @@ type Medium struct {
 	keeps  chan struct{}      // something for keep to do
 	sweeps chan struct{}      // something for sweep to do
 	wg     sync.WaitGroup
+
+	minimumUsed chan struct{} // minimumUsed wakes followMinimum.
 
 	mu struct {
 		sync.Mutex // guards the table too; memory work only

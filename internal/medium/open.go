@@ -98,6 +98,7 @@ func Open(ctx context.Context, opts Options, id atoll.MediumID) (*Medium, error)
 	m.wg.Go(func() { m.guard(background) })
 	m.wg.Go(func() { m.keep(background) })
 	m.wg.Go(func() { m.sweep(background) })
+	m.wg.Go(func() { m.followMinimum(background) })
 	m.metrics.opened(time.Since(start))
 	m.log.InfoContext(ctx, "medium opened", "medium", id, "name", m.Info().Name, "epoch", m.epoch, "dur", time.Since(start))
 	return m, nil
@@ -108,7 +109,7 @@ func newMedium(opts Options, id atoll.MediumID, h catalog.Head) *Medium {
 		born: time.Now(),
 		opts: opts, log: opts.Log, metrics: opts.Metrics, id: id, epoch: h.Epoch, table: newTable(),
 		manifests: make(chan struct{}, 1), copies: make(chan struct{}, maxMoves), moves: make(chan struct{}, 1), encodes: make(chan struct{}, 1), updates: make(chan struct{}, 1), lost: make(chan struct{}),
-		keeps: make(chan struct{}, 1), sweeps: make(chan struct{}, 1),
+		keeps: make(chan struct{}, 1), sweeps: make(chan struct{}, 1), minimumUsed: make(chan struct{}, 1),
 	}
 	m.tenure.Store(&tenure{session: opts.Session, over: make(chan struct{})})
 	m.own = newOwner(opts.Catalog, h, m.lose)

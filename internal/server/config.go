@@ -21,6 +21,7 @@ import (
 	redisfront "github.com/atollstore/atoll/internal/frontend/redis"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/member"
+	mediasettings "github.com/atollstore/atoll/internal/settings"
 	"github.com/atollstore/atoll/internal/textfile"
 )
 
@@ -88,6 +89,9 @@ type Config struct {
 
 	// MaxConnections limits the clients of NBD, of Redis, and of the API with the gateways on its port.
 	MaxConnections int
+
+	// ReplicaTimeout is how long a node may make no progress before writes go on with a replica fewer.
+	ReplicaTimeout time.Duration
 
 	// FollowAfter is the delay with which primaries follow their clients, or 0 if they do not.
 	FollowAfter time.Duration
@@ -265,6 +269,11 @@ func settings() []setting {
 	add("key-command", "", "shell command that prints the cluster key, instead of --key-file", s, g).secret = true
 	s, g = num(func(c *Config) *int { return &c.Replicas }, 0, atoll.MaxCopies)
 	add("replicas", "0", "default replica count of new media (0: three, or the number of nodes if fewer)", s, g)
+	add("replica-timeout", "5s", "how long a node may make no progress before writes go on with a replica fewer, 1s to 60s; the primary's value applies",
+		func(c *Config, v string) (err error) {
+			c.ReplicaTimeout, err = mediasettings.ParseReplicaTimeout(v)
+			return err
+		}, func(c *Config) string { return atoll.FormatDuration(c.ReplicaTimeout) })
 	s, g = size(func(c *Config) *int64 { return &c.Memory }, atoll.ParseSize)
 	add("memory", "1G", "memory limit of the whole server, at least 320M", s, g)
 	s, g = size(func(c *Config) *int64 { return &c.DiskLimit }, atoll.ParseSize)

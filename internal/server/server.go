@@ -356,8 +356,9 @@ func (s *Server) openMembers(_, bg context.Context) error {
 	s.onStop(peers.Close)
 	s.nodes = stream.NewNodes(stream.NodesOptions{
 		Catalog: s.cat, Log: s.log, Metrics: s.metrics.stream,
-		Self: func() atoll.UUID { return s.session().ID() },
-		Dial: func(n catalog.Node) wire.Node { return peers.Client(n.Addr, n.ID, n.Incarnation) },
+		Self:           func() atoll.UUID { return s.session().ID() },
+		Dial:           func(n catalog.Node) wire.Node { return peers.Client(n.Addr, n.ID, n.Incarnation) },
+		ReplicaTimeout: s.replicaTimeout,
 	})
 	s.onStop(s.nodes.Close)
 	s.newDisks()
@@ -366,6 +367,10 @@ func (s *Server) openMembers(_, bg context.Context) error {
 	})
 	s.onStop(data.Close)
 	return nil
+}
+
+func (s *Server) replicaTimeout() time.Duration {
+	return cmp.Or(s.cat.State().Overrides.ReplicaTimeout, s.cfg.ReplicaTimeout)
 }
 
 // openSession announces this process.

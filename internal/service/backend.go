@@ -182,6 +182,9 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	if err != nil {
 		return nil, err
 	}
+	if err := b.checkMinReplicas(int(r.MinReplicas)); err != nil {
+		return nil, err
+	}
 	classes := changeClasses(catalog.Classes{}, &r.DiskClass, &r.ColdClass, r.ColdAfter)
 	if err := b.checkClasses(withClasses(policy, classes), catalog.Policy{}); err != nil {
 		return nil, err
@@ -191,6 +194,7 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 		Created: time.Now().UTC(),
 	}
 	asked := settings.Settings{Cache: settings.CacheMode(r.Cache), Description: r.Description, Redundancy: policy, Classes: classes, Limits: limits}
+	asked.MinReplicas = int(r.MinReplicas)
 	if err := settings.Create(&m, asked, r.Properties); err != nil {
 		return nil, err
 	}
@@ -401,6 +405,7 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 	v.Attachments = attachmentMessages(export.Attachments(r), g.open[r.ID])
 	v.Encryption = encryptionOf(r)
 	addClasses(v, s.Classes)
+	v.MinReplicas, v.EffectiveMinReplicas = int32(s.MinReplicas), int32(settings.MinReplicas(b.cat.State(), &r))
 	b.addMirror(v, r)
 	if r.Trash != nil {
 		v.Expires = timestamppb.New(r.Trash.Expires)

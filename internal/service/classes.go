@@ -147,8 +147,12 @@ func addClassSummary(v *atollv1.Volume, s catalog.ClassSummary) {
 
 // describeRedundancyChange returns the text of the event for a call of SetRedundancy.
 func describeRedundancyChange(q *atollv1.SetRedundancyRequest, v *atollv1.Volume) string {
+	minimum := ""
+	if q.MinReplicas != nil {
+		minimum = fmt.Sprintf(", min-replicas %d", *q.MinReplicas)
+	}
 	if !changesClasses(q) {
-		return "set redundancy of {kind} to " + v.GetRedundancy()
+		return "set redundancy of {kind} to " + v.GetRedundancy() + minimum
 	}
 	text := "set {kind} to " + v.GetRedundancy() + " on any class"
 	if v.GetDiskClass() != "" {
@@ -157,7 +161,7 @@ func describeRedundancyChange(q *atollv1.SetRedundancyRequest, v *atollv1.Volume
 	if v.GetColdClass() != "" {
 		text += ", cold class " + v.GetColdClass()
 	}
-	return text
+	return text + minimum
 }
 
 func changesClasses(r *atollv1.SetRedundancyRequest) bool {

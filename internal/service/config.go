@@ -1,9 +1,11 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"strings"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/settings"
 )
 
 // Config implements api.Backend.
@@ -25,26 +28,41 @@ func (b *Backend) Config(context.Context) ([]*atollv1.Setting, error) {
 	if o.LogLevel != nil {
 		values["log-level"] = strings.ToLower(o.LogLevel.String())
 	}
-	settings := b.opts.Settings()
-	for _, s := range settings {
+	if o.ReplicaTimeout > 0 {
+		values["replica-timeout"] = atoll.FormatDuration(o.ReplicaTimeout)
+	}
+	all := b.opts.Settings()
+	if o.MinReplicas > 0 { // Servers have no such setting of their own.
+		values["min-replicas"] = strconv.Itoa(o.MinReplicas)
+		all = append(all, &atollv1.Setting{Key: "min-replicas"})
+	}
+	for _, s := range all {
 		if value, is := values[s.Key]; is {
 			s.Value, s.Origin = value, "atoll config set"
 		}
 	}
-	return settings, nil
+	return all, nil
 }
 
 // SetConfig implements api.Backend.
 func (b *Backend) SetConfig(ctx context.Context, r *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error) {
-	if err := b.cat.ChangeOverrides(ctx, func(o *catalog.Overrides) error { return override(o, r.Name, r.Value) }); err != nil {
+	if err := b.cat.ChangeOverrides(ctx, func(o *catalog.Overrides) error { return b.override(o, r.Name, r.Value) }); err != nil {
 		return nil, fmt.Errorf("setting %.64q: %w", r.Name, err)
 	}
 	return &atollv1.SetConfigResponse{}, nil
 }
 
 // override sets one field of o, or clears it if value is empty.
-func override(o *catalog.Overrides, name, value string) (err error) {
+func (b *Backend) override(o *catalog.Overrides, name, value string) (err error) {
 	switch name {
+	case "min-replicas":
+		o.MinReplicas, err = settings.ParseMinReplicas(cmp.Or(value, "0"))
+		return cmp.Or(err, b.checkMinReplicas(o.MinReplicas))
+	case "replica-timeout":
+		o.ReplicaTimeout = 0
+		if value != "" {
+			o.ReplicaTimeout, err = settings.ParseReplicaTimeout(value)
+		}
 	case "repair-after":
 		if o.RepairAfter = 0; value == "" {
 			return nil
@@ -66,7 +84,7 @@ func override(o *catalog.Overrides, name, value string) (err error) {
 			err = fmt.Errorf("want debug, info, warn or error: %w", atoll.ErrInvalid)
 		}
 	default:
-		err = api.WithHint(fmt.Errorf("only repair-after, repair-rate and log-level change while servers run: %w", atoll.ErrInvalid),
+		err = api.WithHint(fmt.Errorf("only min-replicas, replica-timeout, repair-after, repair-rate and log-level change while servers run: %w", atoll.ErrInvalid),
 			"change other settings in each server's configuration, and restart it")
 	}
 	return err

@@ -60,13 +60,13 @@ func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1
 	switch {
 	case r.Redundancy != "":
 		_, err = b.redundancy(r.Redundancy, 0)
-	case !changesClasses(r):
+	case !changesClasses(r) && r.MinReplicas == nil:
 		err = fmt.Errorf("no redundancy: want replicas=N or ec=K+M: %w", atoll.ErrInvalid)
 	}
 	if err == nil && changesClasses(r) { // An older primary would ignore them.
 		err = b.requireClasses()
 	}
-	if err != nil {
+	if err = cmp.Or(err, b.checkMinReplicas(int(r.GetMinReplicas()))); err != nil {
 		return catalog.Medium{}, err
 	}
 	return naming.Find(ctx, b.cat, name)
@@ -84,12 +84,20 @@ func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetRedundancyReques
 	if err := b.checkClasses(withClasses(p, classes), m.Policy); err != nil {
 		return err
 	}
-	return settings.Change(m, func(s *settings.Settings) { s.Redundancy, s.Classes = p, classes })
+	return settings.Change(m, func(s *settings.Settings) {
+		s.Redundancy, s.Classes = p, classes
+		if r.MinReplicas != nil {
+			s.MinReplicas = int(*r.MinReplicas)
+		}
+	})
 }
 
 // setRedundancyHere is SetRedundancy at the primary. Existing data is converted in the background, and
 // the volume stays open for that.
 func (b *Backend) setRedundancyHere(ctx context.Context, rec catalog.Medium, r *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
+	if err := b.lowerMinReplicas(ctx, rec.ID, r); err != nil {
+		return nil, naming.Named(fmt.Errorf("change %s: %w", naming.Called(rec), err), rec)
+	}
 	o, err := b.volumes.Acquire(ctx, rec)
 	if err != nil {
 		return nil, err

@@ -258,6 +258,9 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 		}
 		notes = append(notes, fmt.Sprintf("%s gets %s: there are too few nodes for its %s", m.Name, asked.Redundancy.Redundancy(), c.Meta.Redundancy))
 	}
+	if asked.FitMinReplicas(b.cat.State().Cluster.Level) {
+		notes = append(notes, fmt.Sprintf("%s gets min-replicas %d: its redundancy or the format level does not allow %d", m.Name, asked.MinReplicas, c.Meta.MinReplicas))
+	}
 	classes, dropped := b.restoredClasses(m.Name, asked.Redundancy, asked.Classes)
 	asked.Classes, notes = classes, append(notes, dropped...)
 	if c.Meta.Encrypted && !b.volumes.MediumOptions().Encrypts() {

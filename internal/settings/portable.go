@@ -22,6 +22,8 @@ type Portable struct {
 	Class       string  `json:"class,omitempty"`
 	ColdClass   string  `json:"coldClass,omitempty"`
 	ColdSeconds float64 `json:"coldSeconds,omitempty"`
+
+	MinReplicas int `json:"minReplicas,omitempty"`
 }
 
 // Limit is a qos.Limit in Portable.
@@ -36,7 +38,7 @@ func Export(m catalog.Medium) Portable {
 	s := Of(m)
 	p := Portable{
 		Cache: string(s.Cache), Encrypted: m.Encrypted(), Description: s.Description, Quota: s.Quota, Schedule: s.Schedule,
-		Limits: map[string]Limit{}, Properties: Properties(m),
+		Limits: map[string]Limit{}, Properties: Properties(m), MinReplicas: s.MinReplicas,
 		Class: s.Classes.Class, ColdClass: s.Classes.ColdClass, ColdSeconds: s.Classes.ColdAfter.Seconds(),
 	}
 	if s.Redundancy.Origin != catalog.OriginFewNodes {
@@ -53,7 +55,7 @@ func Export(m catalog.Medium) Portable {
 // Settings is the inverse of Export, for Create with p.Properties. It leaves out a redundancy or
 // limit that it does not know.
 func (p Portable) Settings() Settings {
-	s := Settings{Cache: CacheMode(p.Cache), Description: p.Description, Quota: p.Quota, Schedule: p.Schedule}
+	s := Settings{Cache: CacheMode(p.Cache), Description: p.Description, Quota: p.Quota, Schedule: p.Schedule, MinReplicas: p.MinReplicas}
 	s.Classes = catalog.Classes{Class: p.Class, ColdClass: p.ColdClass, ColdAfter: time.Duration(p.ColdSeconds * float64(time.Second))}
 	if policy, err := catalog.ParseRedundancy(p.Redundancy); err == nil {
 		s.Redundancy = policy

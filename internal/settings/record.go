@@ -49,6 +49,9 @@ func create(m, parent *catalog.Medium, s Settings, props map[string]string) erro
 			return err
 		}
 	}
+	if err := checkMinimumFits(&next); err != nil {
+		return err
+	}
 	if parent != nil && HasBucketPages(*parent) {
 		NoteBucketPages(&next)
 	}
@@ -65,6 +68,9 @@ func Change(m *catalog.Medium, edit func(*Settings)) error {
 		if err := d.change(&next, &old, &s); err != nil {
 			return err
 		}
+	}
+	if err := checkMinimumFits(&next); err != nil {
+		return err
 	}
 	if HasBucketPages(*m) {
 		NoteBucketPages(&next)

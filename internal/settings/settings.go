@@ -25,6 +25,8 @@ type Settings struct {
 	Schedule    string // Schedule has the syntax of ParseSchedule.
 
 	Bucket string // Bucket is api.BucketOn for a file system that is served over S3.
+
+	MinReplicas int // Writes wait rather than go to fewer replicas. 0 selects the cluster's minimum.
 }
 
 // CacheMode says when a write to a block volume is acknowledged.
@@ -66,6 +68,10 @@ func declarations() []declaration {
 		declare(rules{key: "redundancy", access: inPolicy, mutable: anytime, inherited: true}, value[catalog.Policy]{
 			field: func(s *Settings) *catalog.Policy { return &s.Redundancy }, codec: codec[catalog.Policy]{loadPolicy, storePolicy},
 			byDefault: catalog.Policy{Replicas: catalog.DefaultReplicas}, storeDefault: true, check: checkPolicy,
+		}),
+		// The caller checks the format level.
+		declare(rules{key: minReplicasKey, mutable: anytime, inherited: true}, value[int]{
+			field: func(s *Settings) *int { return &s.MinReplicas }, codec: encoded(parseCount, strconv.Itoa), check: CheckMinReplicas,
 		}),
 		// The caller checks that the cluster has the classes.
 		declare(rules{key: "classes", access: inPolicy, mutable: anytime, inherited: true}, value[catalog.Classes]{

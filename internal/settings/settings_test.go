@@ -35,8 +35,9 @@ func samples() map[string]sample {
 			bad: Settings{Classes: catalog.Classes{Class: "ssd", ColdClass: "ssd"}}, inherited: true, mutable: anytime},
 		"atoll.limits": {good: Settings{Limits: qos.Limits{qos.IOPSTotal: {Rate: 100, Burst: 200, Length: 3 * time.Second}}},
 			bad: Settings{Limits: qos.Limits{qos.IOPSTotal: {Rate: -1}}}, stored: `{"iops_total":{"rate":100,"burst":200,"length":3}}`, mutable: anytime},
-		"atoll.quota":    {good: Settings{Quota: 1 << 20}, bad: Settings{Quota: -1}, stored: "1048576", mutable: anytime},
-		"atoll.schedule": {good: Settings{Schedule: "daily=7"}, bad: Settings{Schedule: "dayly=7"}, stored: "daily=7", mutable: anytime},
+		"atoll.quota":        {good: Settings{Quota: 1 << 20}, bad: Settings{Quota: -1}, stored: "1048576", mutable: anytime},
+		"atoll.schedule":     {good: Settings{Schedule: "daily=7"}, bad: Settings{Schedule: "dayly=7"}, stored: "daily=7", mutable: anytime},
+		"atoll.min-replicas": {good: Settings{MinReplicas: 2}, bad: Settings{MinReplicas: 4}, stored: "2", inherited: true, mutable: anytime},
 		"atoll.bucket": {good: Settings{Bucket: "true"}, bad: Settings{Bucket: "yes"},
 			stored: "true", only: catalog.KindFS, inherited: true, mutable: anytime},
 	}

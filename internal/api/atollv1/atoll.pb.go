@@ -5224,45 +5224,47 @@ type Volume struct {
 	// Below: from the primary if it is open. An idle medium has mapped_bytes, versions,
 	// last and release as it was closed, unless its primary crashed or left no
 	// summary: see CountMedia. Optional fields that are not known are absent.
-	Open             bool                   `protobuf:"varint,10,opt,name=open,proto3" json:"open,omitempty"`
-	MappedBytes      *int64                 `protobuf:"varint,11,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"` // blocks that hold data
-	LogBytes         *int64                 `protobuf:"varint,12,opt,name=log_bytes,json=logBytes,proto3,oneof" json:"log_bytes,omitempty"`          // in its segments, one replica
-	LiveBytes        *int64                 `protobuf:"varint,13,opt,name=live_bytes,json=liveBytes,proto3,oneof" json:"live_bytes,omitempty"`
-	Segments         *int32                 `protobuf:"varint,14,opt,name=segments,proto3,oneof" json:"segments,omitempty"`
-	Connections      int32                  `protobuf:"varint,15,opt,name=connections,proto3" json:"connections,omitempty"`
-	Epoch            uint64                 `protobuf:"varint,16,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	ShortSegments    *int32                 `protobuf:"varint,17,opt,name=short_segments,json=shortSegments,proto3,oneof" json:"short_segments,omitempty"` // with a replica missing or not yet verified
-	Description      string                 `protobuf:"bytes,18,opt,name=description,proto3" json:"description,omitempty"`
-	Versions         *int32                 `protobuf:"varint,19,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
-	Last             *uint64                `protobuf:"varint,20,opt,name=last,proto3,oneof" json:"last,omitempty"`                                                                                // number of the version NAME@last, 0 = none
-	Release          *uint64                `protobuf:"varint,21,opt,name=release,proto3,oneof" json:"release,omitempty"`                                                                          // number of the released version, 0 = none
-	Parent           string                 `protobuf:"bytes,22,opt,name=parent,proto3" json:"parent,omitempty"`                                                                                   // NAME@VERSION that this is a clone of, or the id of a parent that has no name any more
-	Properties       map[string]string      `protobuf:"bytes,23,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // free; rbd's striping parameters and image-meta are kept here
-	Limits           *Limits                `protobuf:"bytes,24,opt,name=limits,proto3" json:"limits,omitempty"`
-	Schedule         string                 `protobuf:"bytes,25,opt,name=schedule,proto3" json:"schedule,omitempty"`
-	ReclaimableBytes *int64                 `protobuf:"varint,26,opt,name=reclaimable_bytes,json=reclaimableBytes,proto3,oneof" json:"reclaimable_bytes,omitempty"`
-	Expires          *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=expires,proto3" json:"expires,omitempty"`                                // of one in the trash
-	KeptBytes        int64                  `protobuf:"varint,28,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"`          // that its deleted parents take, one replica; only of one volume that was asked for
-	Redundancy       string                 `protobuf:"bytes,29,opt,name=redundancy,proto3" json:"redundancy,omitempty"`                          // replicas=N or ec=K+M
-	CodedBytes       *int64                 `protobuf:"varint,30,opt,name=coded_bytes,json=codedBytes,proto3,oneof" json:"coded_bytes,omitempty"` // of log_bytes, in coded segments, without parity
-	RawBytes         *int64                 `protobuf:"varint,31,opt,name=raw_bytes,json=rawBytes,proto3,oneof" json:"raw_bytes,omitempty"`       // that its sealed segments take on all nodes together
-	Kind             string                 `protobuf:"bytes,32,opt,name=kind,proto3" json:"kind,omitempty"`                                      // volume, fs or db
-	QuotaBytes       int64                  `protobuf:"varint,33,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`       // what it may take, one replica, versions included; 0: no limit of its own
-	Server           string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                  // its primary: the host, or the API address if that host has several servers
-	Attachments      []*Attachment          `protobuf:"bytes,35,rep,name=attachments,proto3" json:"attachments,omitempty"`                        // its writable block devices
-	Encryption       string                 `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`                         // off, on, or partial while it may hold plaintext from before it was encrypted
-	RemoteCopies     []*CopyState           `protobuf:"bytes,120,rep,name=remote_copies,json=remoteCopies,proto3" json:"remote_copies,omitempty"`
-	Incomplete       bool                   `protobuf:"varint,121,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                                    // a restore from a remote has not finished; clients are refused
-	Mirror           string                 `protobuf:"bytes,140,opt,name=mirror,proto3" json:"mirror,omitempty"`                                             // the mirror that keeps it read-only; empty if it is writable
-	MirrorVersion    uint64                 `protobuf:"varint,141,opt,name=mirror_version,json=mirrorVersion,proto3" json:"mirror_version,omitempty"`         // number of the hidden version that its readers get then; 0 before the first
-	Health           string                 `protobuf:"bytes,36,opt,name=health,proto3" json:"health,omitempty"`                                              // healthy, degraded or critical
-	DiskClass        string                 `protobuf:"bytes,40,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"`                       // the class of the nodes that take its writes; empty: any
-	ColdClass        string                 `protobuf:"bytes,41,opt,name=cold_class,json=coldClass,proto3" json:"cold_class,omitempty"`                       // the class that its sealed data goes to; empty: it stays
-	ColdAfter        *durationpb.Duration   `protobuf:"bytes,42,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`                       // the age at which sealed data goes there
-	ColdBytes        *int64                 `protobuf:"varint,43,opt,name=cold_bytes,json=coldBytes,proto3,oneof" json:"cold_bytes,omitempty"`                // of log_bytes, on the cold class
-	MisplacedBytes   *int64                 `protobuf:"varint,44,opt,name=misplaced_bytes,json=misplacedBytes,proto3,oneof" json:"misplaced_bytes,omitempty"` // of log_bytes, yet to move to its class
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	Open                 bool                   `protobuf:"varint,10,opt,name=open,proto3" json:"open,omitempty"`
+	MappedBytes          *int64                 `protobuf:"varint,11,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"` // blocks that hold data
+	LogBytes             *int64                 `protobuf:"varint,12,opt,name=log_bytes,json=logBytes,proto3,oneof" json:"log_bytes,omitempty"`          // in its segments, one replica
+	LiveBytes            *int64                 `protobuf:"varint,13,opt,name=live_bytes,json=liveBytes,proto3,oneof" json:"live_bytes,omitempty"`
+	Segments             *int32                 `protobuf:"varint,14,opt,name=segments,proto3,oneof" json:"segments,omitempty"`
+	Connections          int32                  `protobuf:"varint,15,opt,name=connections,proto3" json:"connections,omitempty"`
+	Epoch                uint64                 `protobuf:"varint,16,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	ShortSegments        *int32                 `protobuf:"varint,17,opt,name=short_segments,json=shortSegments,proto3,oneof" json:"short_segments,omitempty"` // with a replica missing or not yet verified
+	Description          string                 `protobuf:"bytes,18,opt,name=description,proto3" json:"description,omitempty"`
+	Versions             *int32                 `protobuf:"varint,19,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
+	Last                 *uint64                `protobuf:"varint,20,opt,name=last,proto3,oneof" json:"last,omitempty"`                                                                                // number of the version NAME@last, 0 = none
+	Release              *uint64                `protobuf:"varint,21,opt,name=release,proto3,oneof" json:"release,omitempty"`                                                                          // number of the released version, 0 = none
+	Parent               string                 `protobuf:"bytes,22,opt,name=parent,proto3" json:"parent,omitempty"`                                                                                   // NAME@VERSION that this is a clone of, or the id of a parent that has no name any more
+	Properties           map[string]string      `protobuf:"bytes,23,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // free; rbd's striping parameters and image-meta are kept here
+	Limits               *Limits                `protobuf:"bytes,24,opt,name=limits,proto3" json:"limits,omitempty"`
+	Schedule             string                 `protobuf:"bytes,25,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	ReclaimableBytes     *int64                 `protobuf:"varint,26,opt,name=reclaimable_bytes,json=reclaimableBytes,proto3,oneof" json:"reclaimable_bytes,omitempty"`
+	Expires              *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=expires,proto3" json:"expires,omitempty"`                                // of one in the trash
+	KeptBytes            int64                  `protobuf:"varint,28,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"`          // that its deleted parents take, one replica; only of one volume that was asked for
+	Redundancy           string                 `protobuf:"bytes,29,opt,name=redundancy,proto3" json:"redundancy,omitempty"`                          // replicas=N or ec=K+M
+	CodedBytes           *int64                 `protobuf:"varint,30,opt,name=coded_bytes,json=codedBytes,proto3,oneof" json:"coded_bytes,omitempty"` // of log_bytes, in coded segments, without parity
+	RawBytes             *int64                 `protobuf:"varint,31,opt,name=raw_bytes,json=rawBytes,proto3,oneof" json:"raw_bytes,omitempty"`       // that its sealed segments take on all nodes together
+	Kind                 string                 `protobuf:"bytes,32,opt,name=kind,proto3" json:"kind,omitempty"`                                      // volume, fs or db
+	QuotaBytes           int64                  `protobuf:"varint,33,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`       // what it may take, one replica, versions included; 0: no limit of its own
+	Server               string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                  // its primary: the host, or the API address if that host has several servers
+	Attachments          []*Attachment          `protobuf:"bytes,35,rep,name=attachments,proto3" json:"attachments,omitempty"`                        // its writable block devices
+	Encryption           string                 `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`                         // off, on, or partial while it may hold plaintext from before it was encrypted
+	RemoteCopies         []*CopyState           `protobuf:"bytes,120,rep,name=remote_copies,json=remoteCopies,proto3" json:"remote_copies,omitempty"`
+	Incomplete           bool                   `protobuf:"varint,121,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                                                  // a restore from a remote has not finished; clients are refused
+	Mirror               string                 `protobuf:"bytes,140,opt,name=mirror,proto3" json:"mirror,omitempty"`                                                           // the mirror that keeps it read-only; empty if it is writable
+	MirrorVersion        uint64                 `protobuf:"varint,141,opt,name=mirror_version,json=mirrorVersion,proto3" json:"mirror_version,omitempty"`                       // number of the hidden version that its readers get then; 0 before the first
+	Health               string                 `protobuf:"bytes,36,opt,name=health,proto3" json:"health,omitempty"`                                                            // healthy, degraded or critical
+	DiskClass            string                 `protobuf:"bytes,40,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"`                                     // the class of the nodes that take its writes; empty: any
+	ColdClass            string                 `protobuf:"bytes,41,opt,name=cold_class,json=coldClass,proto3" json:"cold_class,omitempty"`                                     // the class that its sealed data goes to; empty: it stays
+	ColdAfter            *durationpb.Duration   `protobuf:"bytes,42,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`                                     // the age at which sealed data goes there
+	ColdBytes            *int64                 `protobuf:"varint,43,opt,name=cold_bytes,json=coldBytes,proto3,oneof" json:"cold_bytes,omitempty"`                              // of log_bytes, on the cold class
+	MisplacedBytes       *int64                 `protobuf:"varint,44,opt,name=misplaced_bytes,json=misplacedBytes,proto3,oneof" json:"misplaced_bytes,omitempty"`               // of log_bytes, yet to move to its class
+	MinReplicas          int32                  `protobuf:"varint,45,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"`                              // its own minimum, below which writes wait; 0: the cluster's
+	EffectiveMinReplicas int32                  `protobuf:"varint,46,opt,name=effective_min_replicas,json=effectiveMinReplicas,proto3" json:"effective_min_replicas,omitempty"` // its own or the cluster's, at most replicas; 0: none
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Volume) Reset() {
@@ -5620,6 +5622,20 @@ func (x *Volume) GetColdBytes() int64 {
 func (x *Volume) GetMisplacedBytes() int64 {
 	if x != nil && x.MisplacedBytes != nil {
 		return *x.MisplacedBytes
+	}
+	return 0
+}
+
+func (x *Volume) GetMinReplicas() int32 {
+	if x != nil {
+		return x.MinReplicas
+	}
+	return 0
+}
+
+func (x *Volume) GetEffectiveMinReplicas() int32 {
+	if x != nil {
+		return x.EffectiveMinReplicas
 	}
 	return 0
 }
@@ -6236,6 +6252,7 @@ type CreateVolumeRequest struct {
 	DiskClass     string                 `protobuf:"bytes,12,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"` // these three as in Volume
 	ColdClass     string                 `protobuf:"bytes,13,opt,name=cold_class,json=coldClass,proto3" json:"cold_class,omitempty"`
 	ColdAfter     *durationpb.Duration   `protobuf:"bytes,14,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`
+	MinReplicas   int32                  `protobuf:"varint,15,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"` // as in Volume
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6368,6 +6385,13 @@ func (x *CreateVolumeRequest) GetColdAfter() *durationpb.Duration {
 	return nil
 }
 
+func (x *CreateVolumeRequest) GetMinReplicas() int32 {
+	if x != nil {
+		return x.MinReplicas
+	}
+	return 0
+}
+
 type SetRedundancyRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -6376,6 +6400,7 @@ type SetRedundancyRequest struct {
 	DiskClass     *string              `protobuf:"bytes,3,opt,name=disk_class,json=diskClass,proto3,oneof" json:"disk_class,omitempty"`
 	ColdClass     *string              `protobuf:"bytes,4,opt,name=cold_class,json=coldClass,proto3,oneof" json:"cold_class,omitempty"`
 	ColdAfter     *durationpb.Duration `protobuf:"bytes,5,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`
+	MinReplicas   *int32               `protobuf:"varint,6,opt,name=min_replicas,json=minReplicas,proto3,oneof" json:"min_replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6443,6 +6468,13 @@ func (x *SetRedundancyRequest) GetColdAfter() *durationpb.Duration {
 		return x.ColdAfter
 	}
 	return nil
+}
+
+func (x *SetRedundancyRequest) GetMinReplicas() int32 {
+	if x != nil && x.MinReplicas != nil {
+		return *x.MinReplicas
+	}
+	return 0
 }
 
 type RecoverVolumeRequest struct {
@@ -18320,7 +18352,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xd4\x0e\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xad\x0f\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -18388,7 +18420,9 @@ const file_atoll_proto_rawDesc = "" +
 	"cold_after\x18* \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12\"\n" +
 	"\n" +
 	"cold_bytes\x18+ \x01(\x03H\vR\tcoldBytes\x88\x01\x01\x12,\n" +
-	"\x0fmisplaced_bytes\x18, \x01(\x03H\fR\x0emisplacedBytes\x88\x01\x01\x1a=\n" +
+	"\x0fmisplaced_bytes\x18, \x01(\x03H\fR\x0emisplacedBytes\x88\x01\x01\x12!\n" +
+	"\fmin_replicas\x18- \x01(\x05R\vminReplicas\x124\n" +
+	"\x16effective_min_replicas\x18. \x01(\x05R\x14effectiveMinReplicas\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -18444,7 +18478,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\"%\n" +
 	"\x13WatchFreezeResponse\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xb5\x04\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xd8\x04\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -18469,10 +18503,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"cold_class\x18\r \x01(\tR\tcoldClass\x128\n" +
 	"\n" +
-	"cold_after\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x1a=\n" +
+	"cold_after\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12!\n" +
+	"\fmin_replicas\x18\x0f \x01(\x05R\vminReplicas\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xea\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa3\x02\n" +
 	"\x14SetRedundancyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
@@ -18483,9 +18518,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"cold_class\x18\x04 \x01(\tH\x01R\tcoldClass\x88\x01\x01\x128\n" +
 	"\n" +
-	"cold_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\tcoldAfterB\r\n" +
+	"cold_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12&\n" +
+	"\fmin_replicas\x18\x06 \x01(\x05H\x02R\vminReplicas\x88\x01\x01B\r\n" +
 	"\v_disk_classB\r\n" +
-	"\v_cold_class\"*\n" +
+	"\v_cold_classB\x0f\n" +
+	"\r_min_replicas\"*\n" +
 	"\x14RecoverVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"M\n" +
 	"\x11MoveVolumeRequest\x12\x12\n" +

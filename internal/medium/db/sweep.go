@@ -44,7 +44,7 @@ func (db *DB) sweepLoop() {
 		if db.Err() != nil {
 			return
 		}
-		if !db.index.Prepared() && db.sweepDue() && db.Prepare() != nil {
+		if !db.index.Prepared() && db.sweepDue() && (db.index.WouldWait() || db.Prepare() != nil) {
 			timer.Reset(sweepRetry) // what it removes would pile up in memory
 			continue
 		}

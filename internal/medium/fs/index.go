@@ -30,6 +30,9 @@ type index struct {
 	// for the next Open would do it again.
 	loading bool
 	freed   func(pages int64) // hears of the pages that a committed batch has freed
+
+	// openedBelowMinimum says that Open must not write, because that would wait for replicas.
+	openedBelowMinimum bool
 }
 
 func openIndex(ctx context.Context, vol *volume.Volume, o Options, table int64) (*index, error) {
@@ -45,7 +48,7 @@ func openIndex(ctx context.Context, vol *volume.Volume, o Options, table int64) 
 	if err != nil {
 		return nil, err
 	}
-	return &index{Index: x, loading: true, totals: totals{fold: make(chan struct{}, 1)}, bucket: bucket{unsorted: make(chan struct{}, 1)}}, nil
+	return &index{Index: x, loading: true, openedBelowMinimum: x.WouldWait(), totals: totals{fold: make(chan struct{}, 1)}, bucket: bucket{unsorted: make(chan struct{}, 1)}}, nil
 }
 
 // get returns a copy of a value, ErrNotExist if there is none.
@@ -120,6 +123,9 @@ func (ix *index) scan(from, to []byte, fn func(k, v []byte) (bool, error)) error
 // prepare makes the index writable before the first change. Without space for that it
 // returns ErrNoSpace, or nil while loading, and the file system can still be read.
 func (ix *index) prepare() error {
+	if ix.loading && ix.openedBelowMinimum {
+		return nil
+	}
 	err := ix.Prepare()
 	if err == nil || ix.Err() != nil {
 		return ix.confirm(nil)
@@ -133,7 +139,7 @@ func (ix *index) prepare() error {
 // apply commits a batch of Pebble without sync.
 func (ix *index) apply(b *pebble.Batch) error {
 	defer ix.done.Add(1)
-	if ix.loading {
+	if ix.loading || ix.WouldWait() {
 		return ix.Stage(b)
 	}
 	return ix.Commit(b, false)

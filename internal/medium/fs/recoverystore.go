@@ -99,6 +99,9 @@ func (f *FS) storeRecoveries(revoked *Client) error {
 	if err := b.commit(); err != nil {
 		return err
 	}
+	if f.index.WouldWait() { // Readers need not wait: the record becomes durable before the first change does.
+		return nil
+	}
 	err := f.index.sync()
 	if err != nil {
 		f.index.Fail(err)
@@ -159,7 +162,8 @@ func (f *FS) loadRecoveries() error {
 		}
 	}
 	b := f.index.batch()
-	if !usable || !f.index.Prepared() { // Without free space, no token could be revoked.
+	noSpace := !f.index.Prepared() && !f.index.openedBelowMinimum
+	if !usable || noSpace { // Without free space, no token could be revoked.
 		b.drop(from, to)
 		return b.commit()
 	}

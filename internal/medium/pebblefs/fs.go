@@ -337,7 +337,7 @@ func (fs *FS) Close(ctx context.Context) error {
 
 // wait returns the context of one operation that writes.
 func (fs *FS) wait() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(fs.alive, fs.opts.Timeout)
+	return context.WithTimeout(fs.alive, fs.opts.Timeout+fs.vol.MaxReplicaWait())
 }
 
 // change applies an operation on names and queues it.

@@ -110,6 +110,9 @@ func (x *Index) Fail(err error) { x.failure.set(err) }
 // Prepared reports whether Prepare has nothing to do.
 func (x *Index) Prepared() bool { return x.fs == nil || x.fs.Prepared() }
 
+// WouldWait reports whether Prepare would wait for the minimum of replicas.
+func (x *Index) WouldWait() bool { return !x.Prepared() && x.fs.vol.BelowMinimum() }
+
 // Prepare writes what opening the index has left in memory. The first commit does so too,
 // but stops the index if it cannot. After ErrNoSpace from Prepare the index can still be
 // read, and Prepare may be called again: so call it before an operation changes anything.

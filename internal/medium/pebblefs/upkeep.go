@@ -142,7 +142,7 @@ func (x *Index) maintain() (again bool) {
 	if !x.Prepared() {
 		// A long log that was replayed is not left in memory.
 		if retained = x.fs.retainedBytes(); retained > replayed {
-			again = !x.fs.vol.HasSpace(retained) || x.Prepare() != nil
+			again = !x.fs.vol.HasSpace(retained) || x.WouldWait() || x.Prepare() != nil
 		}
 	}
 	paused := time.Now().UnixNano() < u.retryAt.Load()

@@ -258,6 +258,9 @@ func (v *Volume) closeClean(ctx context.Context) error {
 	if err != nil || !needed && v.logBytes.Load() <= v.opts.ReplayBytes && v.reclaim.discarded.Load() < discardBytes {
 		return err
 	}
+	if !needed && v.BelowMinimum() {
+		return nil // The log has everything.
+	}
 	err = v.checkpoint(ctx) // waits for writes in flight
 	if errors.Is(err, atoll.ErrNoSpace) && !needed {
 		return nil // the log has everything

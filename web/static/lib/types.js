@@ -29,6 +29,8 @@
  * @property {string} [rawBytes]
  * @property {string} [quotaBytes]
  * @property {string} [redundancy]
+ * @property {number} [minReplicas]
+ * @property {number} [effectiveMinReplicas]
  * @property {string} [schedule]
  * @property {string} [parent]
  * @property {string} [server]

@@ -460,7 +460,8 @@ type ClusterServiceClient interface {
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error)
-	// SetConfig overrides repair-after, repair-rate or log-level at all servers, until it is unset.
+	// SetConfig overrides min-replicas, replica-timeout, repair-after, repair-rate or log-level
+	// at all servers, until it is unset.
 	SetConfig(context.Context, *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)
 	// Diagnose runs the server's part of `atoll doctor`.
 	Diagnose(context.Context, *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error)
@@ -683,7 +684,8 @@ type ClusterServiceHandler interface {
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error)
-	// SetConfig overrides repair-after, repair-rate or log-level at all servers, until it is unset.
+	// SetConfig overrides min-replicas, replica-timeout, repair-after, repair-rate or log-level
+	// at all servers, until it is unset.
 	SetConfig(context.Context, *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)
 	// Diagnose runs the server's part of `atoll doctor`.
 	Diagnose(context.Context, *atollv1.DiagnoseRequest) (*atollv1.DiagnoseResponse, error)

@@ -6,7 +6,7 @@ import { bytes, diskClasses, redundancy } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { isAdmin } from '../../lib/session.js'
 import { button, facts, when } from '../../lib/widgets.js'
-import { changeQuota, changeRedundancy, resize, toggleBucket } from './edit.js'
+import { changeMinReplicas, changeQuota, changeRedundancy, resize, toggleBucket } from './edit.js'
 import { changeLimits, describeLimits } from './limits.js'
 import { changeSchedule, describeSchedule } from './schedule.js'
 
@@ -39,11 +39,13 @@ export function details(medium, edit) {
     return [label, h('div', { class: 'setting' }, h('span', { class: !value && 'soft' }, value || 'none'), change)]
   }
   const volume = medium.kind === 'volume'
+  const minimum = medium.effectiveMinReplicas ? `${medium.effectiveMinReplicas}${medium.minReplicas ? '' : ', set by the cluster'}` : undefined
   return [h('h2', {}, 'Details'), facts([
     ['State', medium.incomplete && 'not restored in full yet; clients are refused'],
     volume && setting('Size', bytes(medium.sizeBytes), resize),
     ['Used', medium.mappedBytes && bytes(medium.mappedBytes)],
     setting('Redundancy', redundancy(medium.redundancy), changeRedundancy),
+    setting('Minimum replicas', minimum, changeMinReplicas),
     ['Disk class', diskClasses(medium)],
     setting('Schedule', describeSchedule(medium.schedule), changeSchedule),
     ['Last copy', medium.remoteCopies?.map(copyLine)],

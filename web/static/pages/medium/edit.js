@@ -43,6 +43,18 @@ export const changeRedundancy = async ({ name, kind, redundancy: current }) => a
 })
 
 /** @type {Dialog} */
+export const changeMinReplicas = ({ name, kind, minReplicas }) => ask({
+  title: `Minimum replicas of ${name}`,
+  note: 'Writes wait while fewer replicas than this can be written.',
+  fields: [{ name: 'minimum', label: 'Minimum', value: String(minReplicas ?? 0), help: 'With 0, the minimum of the cluster applies.' }],
+  run: async ({ minimum }) => {
+    if (!/^\d$/.test(minimum)) throw new UserError('Enter a number from 0 to 5.')
+    await call('VolumeService/SetRedundancy', { name, minReplicas: Number(minimum) })
+    toast(`Changed the minimum replicas of ${name}.`, atoll(`${kind} set`, [name], '--min-replicas', minimum))
+  },
+})
+
+/** @type {Dialog} */
 export const changeQuota = ({ name, quotaBytes }) => ask({
   title: `Quota of ${name}`,
   note: 'Counts one replica of the data, versions included. Beyond it, writes fail as on a full disk.',

@@ -1,0 +1,180 @@
+package server
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	mediasettings "github.com/atollstore/atoll/internal/settings"
+	"github.com/atollstore/atoll/internal/tiertest"
+)
+
+// threeKinds uses a volume, a file system and a database, each named after its kind, through one gateway.
+type threeKinds struct {
+	t *testing.T
+	s *Server
+}
+
+func (threeKinds) names() []string { return []string{"volume", "fs", "db"} }
+
+func (k threeKinds) database() *redisClient {
+	r := dialRedis(k.t, k.s)
+	r.want("+OK", "SELECT db")
+	return r
+}
+
+// write begins a durable write of one letter to each medium. done counts those that have returned.
+func (k threeKinds) write(letter string) (done *atomic.Int32, wait func()) {
+	t, disk, db := k.t, dialNBD(k.t, k.s, "volume"), k.database()
+	var wg sync.WaitGroup
+	done = new(atomic.Int32)
+	t.Cleanup(wg.Wait)
+	wg.Go(func() {
+		defer done.Add(1)
+		defer disk.Close()
+		if err := disk.WriteAt(t.Context(), []byte(strings.Repeat(letter, atoll.BlockSize)), 0, true); err != nil {
+			t.Errorf("write to the volume: %v", err)
+		}
+	})
+	wg.Go(func() {
+		defer done.Add(1)
+		code, text := clienttest.Send(t, k.s, "", "PUT", "/fs/fs/file", letter, "Authorization", "Bearer "+k.s.home.Token)
+		if code/100 != 2 {
+			t.Errorf("write to the file system: %d %s", code, text)
+		}
+	})
+	wg.Go(func() {
+		defer done.Add(1)
+		defer db.Close()
+		db.want("+OK", "SET key "+letter)
+	})
+	return done, wg.Wait
+}
+
+func (k threeKinds) read(letter string) {
+	k.t.Helper()
+	disk, db, block := dialNBD(k.t, k.s, "volume"), k.database(), make([]byte, atoll.BlockSize)
+	defer disk.Close()
+	defer db.Close()
+	noError(k.t, disk.ReadAt(k.t.Context(), block, 0))
+	_, file := clienttest.Send(k.t, k.s, "", "GET", "/fs/fs/file", "", "Authorization", "Bearer "+k.s.home.Token)
+	if string(block[:1]) != letter || file != letter {
+		k.t.Fatalf("the volume has %q and the file %q, want %q", block[:1], file, letter)
+	}
+	db.want(letter, "GET key")
+}
+
+// waitsUntil checks that writes wait, that status says so with the fix, and that they succeed after release.
+func (k threeKinds) waitsUntil(letter, fix string, release func()) {
+	k.t.Helper()
+	c := client(k.t, k.s)
+	waiting := func() int {
+		status, err := c.Cluster.GetStatus(k.t.Context(), &atollv1.GetStatusRequest{})
+		noError(k.t, err)
+		return len(slices.DeleteFunc(status.Problems, func(p *atollv1.Problem) bool {
+			return p.Code != "below-min-replicas" || !strings.Contains(p.Fix, fix)
+		}))
+	}
+	done, wait := k.write(letter)
+	eventually(k.t, "status lists the three media", func() bool { return waiting() == 3 || done.Load() > 0 })
+	if done.Load() > 0 {
+		k.t.Errorf("%d writes of %q returned below the minimum", done.Load(), letter)
+	}
+	release()
+	wait()
+	k.read(letter)
+	eventually(k.t, "status lists none", func() bool { return waiting() == 0 })
+}
+
+func TestWritesWaitForMinReplicas(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	ctx := t.Context()
+	first, second := pair(t, Options{})
+	cfg := testConfig(t, testDir(t), "--roles", "node", "--disk", testDir(t), "--join", first.cfg.Listen, "--token", token(t, first, 0))
+	storage, c, media := start(t, cfg, Options{}), client(t, first), threeKinds{t, second}
+	for _, kind := range media.names() {
+		request := &atollv1.CreateVolumeRequest{Name: kind, Kind: kind, Replicas: 2, MinReplicas: 2}
+		if kind == "volume" {
+			request.SizeBytes = 64 << 20
+		}
+		succeeds(t)(c.Volumes.CreateVolume(ctx, request))
+	}
+	setAll := func(n int32) {
+		for _, name := range media.names() {
+			succeeds(t)(c.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, MinReplicas: &n}))
+		}
+	}
+	_, wait := media.write("a")
+	wait()
+
+	// The primary gives up as in a crash, and its successor opens the media below their minimum.
+	mustStop(t, storage)
+	for _, h := range second.volumes.Handles() {
+		noError(t, h.Medium().Resign(ctx))
+	}
+	mustStop(t, second)
+	media.s = first
+	media.read("a")
+	media.waitsUntil("b", "set --min-replicas 1", func() { setAll(1) })
+
+	// The cluster's minimum is capped by the replicas, and applies to segments that are already open.
+	succeeds(t)(c.Cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: "min-replicas", Value: "3"}))
+	setAll(0)
+	media.waitsUntil("c", "atoll config set min-replicas 1", func() { storage = start(t, cfg, Options{}) })
+
+	// The primary notices a minimum that was lowered without it, as happens while it opens the medium.
+	mustStop(t, storage)
+	media.waitsUntil("d", "atoll config set min-replicas 1", func() {
+		for _, name := range media.names() {
+			rec, err := first.cat.MediumByName(ctx, name)
+			noError(t, err)
+			noError(t, mediasettings.Change(&rec, func(s *mediasettings.Settings) { s.MinReplicas = 1 }))
+			succeeds(t)(first.cat.UpdateMedium(ctx, rec))
+		}
+	})
+}
+
+func TestMinReplicasIsValidated(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	ctx, cfg := t.Context(), testConfig(t, testDir(t), "--redis", "none")
+	mustStop(t, start(t, cfg, Options{level: catalog.LevelMinReplicas - 1}))
+	s := start(t, cfg, Options{})
+	c := client(t, s)
+	createWith := func(redundancy string, n int32) error {
+		return errorOf(c.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "new", SizeBytes: 1 << 20, Redundancy: redundancy, MinReplicas: n}))
+	}
+	set := func(redundancy string, n int32) error {
+		return errorOf(c.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "disk", Redundancy: redundancy, MinReplicas: &n}))
+	}
+	configure := func(name, value string) error {
+		return errorOf(c.Cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: name, Value: value}))
+	}
+	create(t, s, "disk", "writeback")
+	for _, err := range []error{createWith("", 2), set("", 2), configure("min-replicas", "2")} {
+		want(t, err, atoll.ErrUnsupported)
+	}
+	eventually(t, "the upgrade is finalized", func() bool {
+		return errorOf(s.control.FinalizeUpgrade(ctx, &atollv1.FinalizeUpgradeRequest{})) == nil && s.cat.State().Cluster.Level == catalog.Level
+	})
+	noError(t, set("", 3))
+	for _, err := range []error{
+		createWith("replicas=2", 3), createWith("ec=2+1", 3), createWith("", -1), set("", 4), set("replicas=1", 2),
+		errorOf(c.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "disk", Redundancy: "replicas=2"})),
+		configure("min-replicas", "6"), configure("min-replicas", "two"), configure("replica-timeout", "900ms"), configure("replica-timeout", "61s"),
+	} {
+		want(t, err, atoll.ErrInvalid)
+	}
+	clone, err := c.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "disk", Name: "clone"})
+	is(t, int32(3))(clone.GetMinReplicas(), err)
+	noError(t, set("ec=2+1", 2))
+	noError(t, configure("replica-timeout", "20s"))
+	eventually(t, "the timeout applies", func() bool { return s.replicaTimeout().Seconds() == 20 })
+}

@@ -1,0 +1,21 @@
+package settings
+
+import (
+	"testing"
+
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// A copy or mirror with a minimum of three can be created in any cluster.
+func TestMinimumFitsAnotherCluster(t *testing.T) {
+	const level = catalog.LevelMinReplicas
+	for _, c := range []struct{ replicas, level, want int }{{3, level, 3}, {2, level, 2}, {3, level - 1, 0}} {
+		s := Portable{MinReplicas: 3}.Settings()
+		s.Redundancy.Replicas = c.replicas
+		lowered := s.FitMinReplicas(c.level)
+		got := Of(created(t, catalog.KindVolume, s, nil)).MinReplicas
+		if got != c.want || lowered != (c.want != 3) {
+			t.Errorf("%+v: got %d, lowered %v", c, got, lowered)
+		}
+	}
+}
