@@ -21,6 +21,9 @@ func (m *Medium) MinReplicas() int {
 // WaitsForReplicas returns how many replicas appends can get and how many they need. Both are 0
 // unless an append waits for the minimum.
 func (m *Medium) WaitsForReplicas() (have, want int) {
+	if m.MinReplicas() == 0 {
+		return 0, 0
+	}
 	for i := 0; i < len(m.lanes) && want == 0; i++ {
 		w := m.lanes[i].w.Load()
 		if w != nil {
