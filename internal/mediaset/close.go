@@ -98,6 +98,9 @@ func (v *Set) shut(o *Handle) error {
 		case <-o.medium.Lost():
 			release()
 		case <-held.Done():
+			if ctx.Err() != nil {
+				v.resignIfWaiting(o.medium)
+			}
 		}
 	})
 	err := v.closeEngine(held, o)

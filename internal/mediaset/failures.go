@@ -172,6 +172,7 @@ func (v *Set) supervise(ctx context.Context) {
 	reopening := make(chan struct{}, 1)
 	var backlogs map[*Handle]backlog
 	for range retry.Every(ctx, superviseEvery) {
+		v.resignWaitingAtStop(&wg)
 		backlogs = v.inspect(backlogs, time.Now())
 		if down := v.failures.all(); len(down) > 0 && len(reopening) == 0 {
 			reopening <- struct{}{}

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"io"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -139,6 +141,21 @@ func TestWritesWaitForMinReplicas(t *testing.T) {
 			succeeds(t)(first.cat.UpdateMedium(ctx, rec))
 		}
 	})
+
+	// Writes that wait do not hold up a stop.
+	setAll(2)
+	succeeds(t)(io.WriteString(media.database(), "SET key e\r\n"))
+	upload, err := net.Dial("tcp", first.APIAddr())
+	noError(t, err)
+	defer upload.Close()
+	succeeds(t)(io.WriteString(upload, "PUT /fs/fs/file HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nAuthorization: Bearer "+first.home.Token+"\r\n\r\ne"))
+	eventually(t, "both wait", func() bool {
+		return strings.HasPrefix(problemCodes(first), "below-min-replicas db, below-min-replicas fs")
+	})
+	stopped := make(chan error, 1)
+	go func() { stopped <- first.Stop() }()
+	eventually(t, "the server stops", func() bool { return len(stopped) > 0 })
+	noError(t, <-stopped)
 }
 
 func TestMinReplicasIsValidated(t *testing.T) {
