@@ -310,7 +310,7 @@ func (s *EtcdServer) AddMember(ctx context.Context, name, peerAddr string) (map[
 	if err := s.noteMany(); err != nil {
 		return nil, err
 	}
-	if err := s.Announce(ctx); err != nil {
+	if err := s.Announce(ctx); err != nil && !errors.Is(err, atoll.ErrBusy) { // After ErrBusy, the stored address works too.
 		return nil, err
 	}
 	return s.KV().AddMember(ctx, name, peerAddr)

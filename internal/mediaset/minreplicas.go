@@ -11,7 +11,6 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/naming"
-	"github.com/atollstore/atoll/internal/settings"
 )
 
 // resignTimeout bounds the release of a medium in the catalog.
@@ -65,13 +64,10 @@ func (v *Set) waitingForReplicas() map[atoll.MediumID]catalog.Problem {
 }
 
 func waitingProblem(rec catalog.Medium, have, want int) catalog.Problem {
-	whose, lower := "its", fmt.Sprintf("atoll %s set --min-replicas %d %s", rec.Kind, have, catalog.Operand(rec.Name))
-	if settings.Of(rec).MinReplicas == 0 {
-		whose, lower = "the cluster's", fmt.Sprintf("atoll config set min-replicas %d", have)
-	}
+	lower := fmt.Sprintf("atoll %s set --min-replicas %d %s", rec.Kind, have, catalog.Operand(rec.Name))
 	p := catalog.Problem{
 		Code: "below-min-replicas", Severity: catalog.SeverityCritical, Object: rec.Name, Private: true,
-		Text: fmt.Sprintf("writes to %s %q wait: %s min-replicas is %d, and only %d can be written", naming.KindName(rec.Kind), rec.Name, whose, want, have),
+		Text: fmt.Sprintf("writes to %s %q wait: its min-replicas is %d, and only %d can be written", naming.KindName(rec.Kind), rec.Name, want, have),
 		Fix:  "start or add nodes",
 	}
 	if have > 0 {

@@ -2,7 +2,9 @@ package member
 
 import (
 	"cmp"
+	"errors"
 	"net"
+	"syscall"
 
 	"github.com/atollstore/atoll/internal/listen"
 )
@@ -25,10 +27,25 @@ func (c *Config) ClientAddr(addr string) string {
 		host = cmp.Or(c.ClientAdvertise, c.Advertise, host)
 	case wildcard:
 		host = cmp.Or(c.ClientAdvertise, c.Advertise, apiHost)
-	case host == apiHost: // Behind NAT, the advertised host leads to this one.
+	case host == apiHost, c.behindNAT && !listen.Loopback(addr): // Behind NAT, the advertised host leads to this one.
 		host = cmp.Or(c.Advertise, host)
 	}
 	return net.JoinHostPort(host, port)
+}
+
+// DetectNAT tells NAT from a separate network for clients, where NBD has an address of its own: behind NAT, the
+// advertised host is no address of this machine. It must be called before c is shared.
+func (c *Config) DetectNAT() {
+	_, _, noPort := net.SplitHostPort(c.NBD)
+	ownAddress := noPort == nil && !listen.Loopback(c.NBD) && c.ClientAddr(c.NBD) != c.Reach(c.NBD)
+	if !ownAddress || c.Advertise == "" || c.ClientAdvertise != "" {
+		return
+	}
+	socket, err := net.ListenPacket("udp", net.JoinHostPort(c.Advertise, "0"))
+	if err == nil {
+		_ = socket.Close() // Nothing was sent.
+	}
+	c.behindNAT = errors.Is(err, syscall.EADDRNOTAVAIL)
 }
 
 // seeds returns the addresses of the servers that the settings name, with their ports raised by offset.

@@ -34,3 +34,14 @@ func TestPeersAreAskedOnlyAtNewAddresses(t *testing.T) {
 		}
 	}
 }
+
+func TestNBDBehindNAT(t *testing.T) {
+	for advertise, want := range map[string]string{"127.0.0.2": "front:10809", "203.0.113.77": "203.0.113.77:10809"} {
+		cfg := Config{Listen: "0.0.0.0:7400", Advertise: advertise, NBD: "front:10809"}
+		cfg.DetectNAT()
+		got := cfg.ClientAddr(cfg.NBD)
+		if got != want {
+			t.Errorf("advertising %s: %s, want %s", advertise, got, want)
+		}
+	}
+}

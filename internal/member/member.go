@@ -92,14 +92,15 @@ func (h *Home) Controls(cfg *Config) bool {
 }
 
 // known lists where controllers may be reached: those that were known last, and the
-// first servers that the configuration names, unless it names a known one.
+// first servers that the configuration names, unless it begins with a known one.
 func (h *Home) known(cfg *Config) []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	out := slices.Clone(h.rec.Members)
 	seeds := cfg.seeds(1)
-	if !slices.ContainsFunc(seeds, func(addr string) bool { return slices.Contains(out, addr) }) {
-		out = append(out, seeds[:min(len(seeds), maxMembers)]...)
+	if len(seeds) > 0 && !slices.Contains(out, seeds[0]) {
+		seeds = seeds[:min(len(seeds), maxMembers)]
+		out = append(out, slices.DeleteFunc(seeds, func(addr string) bool { return slices.Contains(out, addr) })...)
 	}
 	return out
 }

@@ -30,6 +30,8 @@ type Config struct {
 	Join, Token            string
 	SharedNames, S3Domains []string
 
+	behindNAT bool // DetectNAT sets it.
+
 	// Discover, if not nil, decides whether a new data directory creates a cluster or joins one.
 	Discover func(ctx context.Context, create func() error, join JoinFunc) error
 

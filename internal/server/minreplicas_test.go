@@ -73,14 +73,14 @@ func (k threeKinds) read(letter string) {
 }
 
 // waitsUntil checks that writes wait, that status says so with the fix, and that they succeed after release.
-func (k threeKinds) waitsUntil(letter, fix string, release func()) {
+func (k threeKinds) waitsUntil(letter string, release func()) {
 	k.t.Helper()
 	c := client(k.t, k.s)
 	waiting := func() int {
 		status, err := c.Cluster.GetStatus(k.t.Context(), &atollv1.GetStatusRequest{})
 		noError(k.t, err)
 		return len(slices.DeleteFunc(status.Problems, func(p *atollv1.Problem) bool {
-			return p.Code != "below-min-replicas" || !strings.Contains(p.Fix, fix)
+			return p.Code != "below-min-replicas" || !strings.Contains(p.Fix, "set --min-replicas 1")
 		}))
 	}
 	done, wait := k.write(letter)
@@ -124,16 +124,16 @@ func TestWritesWaitForMinReplicas(t *testing.T) {
 	mustStop(t, second)
 	media.s = first
 	media.read("a")
-	media.waitsUntil("b", "set --min-replicas 1", func() { setAll(1) })
+	media.waitsUntil("b", func() { setAll(1) })
 
 	// The cluster's minimum is capped by the replicas, and applies to segments that are already open.
 	succeeds(t)(c.Cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: "min-replicas", Value: "3"}))
 	setAll(0)
-	media.waitsUntil("c", "atoll config set min-replicas 1", func() { storage = start(t, cfg, Options{}) })
+	media.waitsUntil("c", func() { storage = start(t, cfg, Options{}) })
 
 	// The primary notices a minimum that was lowered without it, as happens while it opens the medium.
 	mustStop(t, storage)
-	media.waitsUntil("d", "atoll config set min-replicas 1", func() {
+	media.waitsUntil("d", func() {
 		for _, name := range media.names() {
 			rec, err := first.cat.MediumByName(ctx, name)
 			noError(t, err)

@@ -217,6 +217,7 @@ func newServer(cfg *Config, o Options) *Server {
 		cfg: cfg, opts: o, log: o.Log, reg: prometheus.NewRegistry(), users: qos.NewBackground(), started: time.Now(), failed: make(chan error, 8),
 		stopping: make(chan struct{}), cancel: func() {}, self: cfg.memberConfig(), memory: budget.New(cfg.Memory),
 	}
+	s.self.DetectNAT()
 	s.newMetrics()
 	s.events = health.NewEventLog(health.EventOptions{Session: s.session, Leads: s.leads, Host: cfg.Host, Offline: o.offline, Log: s.log})
 	return s

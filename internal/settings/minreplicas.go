@@ -1,7 +1,6 @@
 package settings
 
 import (
-	"cmp"
 	"fmt"
 	"strconv"
 	"time"
@@ -15,7 +14,11 @@ const minReplicasKey = reserved + "min-replicas"
 // MinReplicas returns the number of replicas below which a medium's writes wait, or 0 if neither
 // the medium nor the cluster has a minimum. It is fast enough for the data path.
 func MinReplicas(st *catalog.State, m *catalog.Medium) int {
-	return min(cmp.Or(parseCount(m.Props[minReplicasKey]), st.Overrides.MinReplicas), m.Policy.Replicas)
+	n := parseCount(m.Props[minReplicasKey])
+	if n == 0 && st.Overrides.MinReplicas > 0 { // The cluster's minimum never allows fewer replicas than no minimum does.
+		n = max(st.Overrides.MinReplicas, m.Policy.Replicas-1)
+	}
+	return min(n, m.Policy.Replicas)
 }
 
 // CheckMinReplicas refuses a minimum that no medium can have.

@@ -19,3 +19,13 @@ func TestMinimumFitsAnotherCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestEffectiveMinimum(t *testing.T) {
+	for _, c := range []struct{ replicas, own, cluster, want int }{{3, 0, 0, 0}, {2, 0, 3, 2}, {5, 0, 2, 4}, {3, 1, 3, 1}} {
+		m := created(t, catalog.KindVolume, Settings{Redundancy: catalog.Policy{Replicas: c.replicas}, MinReplicas: c.own}, nil)
+		got := MinReplicas(&catalog.State{Overrides: catalog.Overrides{MinReplicas: c.cluster}}, &m)
+		if got != c.want {
+			t.Errorf("%+v: got %d", c, got)
+		}
+	}
+}
