@@ -129,44 +129,24 @@ func (n *Nodes) health(st *catalog.State, avoid []atoll.NodeID, class Class) hea
 // ready chooses among the copysets of the right size whose members are all good, and which
 // suit unless that is nil.
 func (n *Nodes) ready(st *catalog.State, good []catalog.Node, want int, suit func(catalog.Copyset) bool) (catalog.Copyset, bool) {
-	free := make(map[atoll.NodeID]int64, len(good))
-	slow := slowFor(st, good)
+	isGood := make(map[atoll.NodeID]bool, len(good))
 	for _, rec := range good {
-		free[rec.ID] = appeal(rec, slow)
+		isGood[rec.ID] = true
 	}
-	type candidate struct {
-		set    catalog.Copyset
-		weight int64
-	}
-	var all []candidate
-	total := int64(0)
-next:
+	var all []catalog.Copyset
 	for _, set := range st.Copysets {
 		if set.Retired || len(set.Moves) > 0 || len(set.Nodes) != want || suit != nil && !suit(set) {
 			continue
 		}
-		weight := int64(1) << 50
-		for _, id := range set.Nodes {
-			f, ok := free[id]
-			if !ok {
-				continue next
-			}
-			weight = min(weight, f>>20+1) // in MiB, so that the sum cannot overflow
+		if !slices.ContainsFunc(set.Nodes, func(id atoll.NodeID) bool { return !isGood[id] }) {
+			all = append(all, set)
 		}
-		all = append(all, candidate{set, weight})
-		total += weight
 	}
 	if len(all) == 0 {
 		return catalog.Copyset{}, false
 	}
-	slices.SortFunc(all, func(a, b candidate) int { return cmp.Compare(a.set.ID, b.set.ID) })
-	at := n.random(total)
-	for _, c := range all {
-		if at -= c.weight; at < 0 {
-			return c.set, true
-		}
-	}
-	return all[0].set, true
+	slices.SortFunc(all, func(a, b catalog.Copyset) int { return cmp.Compare(a.ID, b.ID) })
+	return n.draw(st, all, slowFor(st, good)), true
 }
 
 // slowFor returns the slow nodes for a choice among some. Within one disk class only its own nodes count as peers.
@@ -184,7 +164,7 @@ func slowFor(st *catalog.State, choice []catalog.Node) (slow []atoll.NodeID) {
 func appeal(rec catalog.Node, slow []atoll.NodeID) int64 {
 	w := float64(max(rec.Report.Free, 1)) / (1 + max(rec.Report.Load, 0))
 	if slices.Contains(slow, rec.ID) {
-		w /= 64
+		w /= slowShare
 	}
 	return max(int64(w), 1)
 }
