@@ -239,17 +239,13 @@ func (st *State) ClassSpaces(replicas int) (out []ClassSpace) {
 	}
 	for _, class := range slices.Sorted(maps.Keys(byClass)) {
 		s := ClassSpace{Class: class, Nodes: len(byClass[class])}
-		var free []int64
 		for _, n := range byClass[class] {
 			if !n.Up || n.Report.Silent {
 				continue
 			}
 			s.Up, s.Total, s.Free = s.Up+1, s.Total+n.Report.Total, s.Free+n.Report.Free
-			if n.State == NodeActive && !n.Report.ReadOnly && !n.Report.Full {
-				free = append(free, max(n.Report.Free-atoll.ReservesFor(n.Report.Total).Users, 0))
-			}
 		}
-		s.Usable = Holds(free, replicas)
+		s.Usable = domainsOf(byClass[class], 0).holds(replicas)
 		out = append(out, s)
 	}
 	return out

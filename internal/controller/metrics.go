@@ -87,7 +87,7 @@ func (m *Metrics) observe(st *catalog.State, copies int) {
 		}
 	}
 	n, u := int64(copies), st.SpaceUse()
-	for i, bytes := range []int64{raw, free, raw / n, (u.Free + u.Reclaimable) / n, u.Used, u.Reserved, u.Reclaimable} {
+	for i, bytes := range []int64{raw, free, raw / n, st.UsableFree(copies), u.Used, u.Reserved, u.Reclaimable} {
 		m.capacity[i].WithLabelValues().Set(float64(bytes))
 	}
 	m.classes.show(st.ClassSpaces(copies))

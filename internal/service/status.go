@@ -124,7 +124,7 @@ func (b *Backend) describeCluster(st *catalog.State, out *atollv1.GetStatusRespo
 	u, copies := st.SpaceUse(), int64(b.defaultReplicas())
 	out.RawTotalBytes, out.RawUsedBytes, out.RawReservedBytes, out.RawReclaimableBytes = u.Total, u.Used, u.Reserved, u.Reclaimable
 	out.RawOtherBytes = u.Other
-	out.DefaultReplicas, out.UsableTotalBytes, out.UsableFreeBytes = int32(copies), u.Total/copies, (u.Free+u.Reclaimable)/copies
+	out.DefaultReplicas, out.UsableTotalBytes, out.UsableFreeBytes = int32(copies), u.Total/copies, st.UsableFree(int(copies))
 	out.Classes = b.classSpaces(st)
 	for _, p := range st.Processes {
 		out.Processes = append(out.Processes, &atollv1.Process{
