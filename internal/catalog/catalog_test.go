@@ -56,7 +56,7 @@ type pair struct {
 func TestCatalog(t *testing.T) {
 	tiertest.Standard(t)
 	cases := map[string]func(*testing.T, pair){
-		"init": catInit, "nodes": catNodes, "copysets": catCopysets, "media": catMedia,
+		"init": catInit, "nodes": catNodes, "copysets": catCopysets, "splits": catSplits, "media": catMedia,
 		"ownership": catOwnership, "election": catElection, "release": catRelease, "pins": catPins,
 		"users": catUsers, "tree": catTree, "tree races": catTreeRaces, "implied": catImplied, "trash": catTrash, "swap": catSwap,
 	}

@@ -80,6 +80,13 @@ import (
 // an old reader may not ignore raises v: 2 for a medium that is coded, a head that
 // lists a coded segment and a copyset of more than five nodes; 3 for a medium with a
 // key and a head that lists an encrypted segment; else 1.
+//
+// A segment belongs to the copyset that its id names, unless that was split (format
+// level 7). Start there with the lowest bit of the segment's hash, and take one bit for
+// each entry of "splits": at a 1, go on in that entry's record with the next bit. The
+// segment belongs to the record whose entries run out. Such a record's "part" repeats
+// the way to it. The hash is the low 32 bits of the finalizer of SplitMix64, applied
+// to medium + ordinal × 0x9e3779b97f4a7c15.
 const (
 	root           = "/atoll/1/"
 	statePrefix    = root + "state/"

@@ -21,12 +21,12 @@ func (c *Catalog) PutFoundCopyset(ctx context.Context, set Copyset) error {
 	ctx, done := bound(ctx)
 	defer done()
 	for range maxRaces {
-		got, err := c.read(ctx, copysetKey(set.ID), membersKey(set.Nodes))
+		got, err := c.read(ctx, copysetKey(set.ID), membersKey(set.Nodes), keyLastSet)
 		if err != nil {
 			return fmt.Errorf("record copyset %v: %w", set.ID, err)
 		}
 		w := c.mark()
-		next := Copyset{ID: set.ID, Nodes: set.Nodes, Version: set.Version + 1}
+		next := Copyset{ID: set.ID, Nodes: set.Nodes, Version: set.Version + 1, Data: set.Data}
 		t := Txn{If: []Cmp{comparing(), {Key: got[0].Key, Rev: got[0].Mod}, {Key: got[1].Key, Rev: got[1].Mod}}, Read: []string{got[0].Key, keyRestored}}
 		var old Copyset
 		if got[0].Mod != 0 {
@@ -34,6 +34,12 @@ func (c *Catalog) PutFoundCopyset(ctx context.Context, set Copyset) error {
 				return err
 			}
 			next.Version, next.Retired = max(next.Version, old.Version+1), old.Retired
+			next.Data, next.Part, next.Splits = old.Data, old.Part, old.Splits
+		}
+		var last atoll.CopysetID
+		if got[2].Mod == 0 || decode(got[2], &last) == nil && last < set.ID { // An earlier restore of this backup gave it out.
+			t.If = append(t.If, Cmp{Key: keyLastSet, Rev: got[2].Mod})
+			t.Then = append(t.Then, Op{Key: keyLastSet, Value: encode(w, set.ID)})
 		}
 		var of atoll.CopysetID
 		if got[1].Mod != 0 {
@@ -42,6 +48,8 @@ func (c *Catalog) PutFoundCopyset(ctx context.Context, set Copyset) error {
 			}
 		}
 		switch {
+		case !next.takesReplicas():
+			next.Retired = true
 		case got[1].Mod == 0:
 			t.Then = append(t.Then, Op{Key: got[1].Key, Value: encode(w, set.ID)})
 		case of != set.ID: // two sets with the same members: one takes no new segments

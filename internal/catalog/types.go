@@ -103,6 +103,7 @@ type SetBytes struct {
 	Splits  int  `json:"splits,omitempty"`  // The set had been split so many times when the node counted.
 	Single  bool `json:"single,omitempty"`  // The bytes are those of one segment, which no split divides.
 	Joining bool `json:"joining,omitempty"` // The node was not a member yet, and may have copied more since.
+	Stray   bool `json:"stray,omitempty"`   // The bytes are part of NodeReport.Stray.
 }
 
 // MaxReportedSets bounds NodeReport.Sets.

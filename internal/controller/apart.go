@@ -23,7 +23,8 @@ func (r *repairer) apart() {
 		if !active || len(set.Moves) > 0 || p.legal(members) || !set.Retired && slices.Contains(r.sizes, len(members)) {
 			continue
 		}
-		if old, is := r.misplaced(set, takes); is && len(r.out.Start) < movesPerPlan {
+		hasSpace := func(n catalog.Node) bool { return takes(n) && r.fits(set, n) }
+		if old, is := r.misplaced(set, hasSpace); is && len(r.out.Start) < movesPerPlan {
 			r.start(want{set, old, catalog.MoveApart, len(set.Nodes)})
 		}
 	}

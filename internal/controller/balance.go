@@ -1,24 +1,27 @@
 package controller
 
 import (
+	"cmp"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
 const (
-	// uneven is how far the use of two nodes may be apart.
-	uneven = 0.05
-	// balancesAtOnce bounds the moves for balance that are under way.
-	balancesAtOnce = 4
+	// uneven is how far the use of two nodes may be apart: 5 points, less a margin for what is being written.
+	uneven = 0.045
+	// balancesPerNode bounds the moves for balance to one node, and balancesAtOnce all that are under way.
+	balancesPerNode = 16
+	balancesAtOnce  = 64
 )
 
-// balance proposes to move a member of one copyset from the fullest node to the
-// emptiest of its class. It is the last thing planned: only when nothing is to be repaired.
+// balance proposes to move members of copysets from the fullest nodes to the
+// emptiest of their class. It is the last thing planned: only when nothing is to be repaired.
 func (r *repairer) balance() {
+	if len(r.space.stale) > 0 {
+		return
+	}
 	moving := 0
-	used := make(map[atoll.NodeID]float64) // as if all moves were done
 	var nodes []catalog.Node
 	for _, n := range r.nodes {
 		if n.State == catalog.NodeActive && !takes(n) && !n.Report.Full {
@@ -26,7 +29,6 @@ func (r *repairer) balance() {
 		}
 		if n.State == catalog.NodeActive && n.Report.Total > 0 {
 			nodes = append(nodes, n)
-			used[n.ID] = use(n)
 		}
 	}
 	for _, set := range r.sets {
@@ -35,64 +37,72 @@ func (r *repairer) balance() {
 				return
 			}
 			moving++
-			bytes := float64(bytesOf(r.st.Nodes[m.Old], set.ID))
-			used[m.Old] -= bytes / float64(max(1, r.st.Nodes[m.Old].Report.Total))
-			used[m.New] += bytes / float64(max(1, r.st.Nodes[m.New].Report.Total))
 		}
 	}
-	if len(nodes) < 2 || moving >= balancesAtOnce {
-		return
+	for moving < balancesAtOnce && r.balanceOnce(nodes) {
+		moving++
 	}
-	slices.SortStableFunc(nodes, func(a, b catalog.Node) int {
-		switch {
-		case used[a.ID] < used[b.ID]:
-			return -1
-		case used[a.ID] > used[b.ID]:
-			return 1
-		}
-		return 0
+}
+
+// balanceOnce plans one move or split between the nodes that are farthest apart and allow it. It reports
+// whether it has started a move. No move leaves its target fuller than its source, so balancing ends.
+func (r *repairer) balanceOnce(nodes []catalog.Node) bool {
+	slices.SortFunc(nodes, func(a, b catalog.Node) int {
+		return cmp.Or(cmp.Compare(r.space.use(a), r.space.use(b)), cmp.Compare(a.ID, b.ID))
 	})
-	for i := len(nodes) - 1; i > 0; i-- {
+	for i, from := range slices.Backward(nodes) {
 		for _, to := range nodes[:i] {
-			if from := nodes[i]; used[from.ID]-used[to.ID] > uneven && takes(to) && r.st.PeerClass(from) == r.st.PeerClass(to) && r.shift(from, to, used) {
-				return
+			gap := r.space.use(from) - r.space.use(to)
+			if gap <= uneven {
+				break
 			}
+			if !takes(to) || r.st.PeerClass(from) != r.st.PeerClass(to) {
+				continue
+			}
+			level := int64(gap / (1/float64(from.Report.Total) + 1/float64(to.Report.Total)))
+			limit, spare := min(level, unit(to)), r.space.spare(to)
+			fitting, large := r.movable(from, to, limit, min(level, spare))
+			switch {
+			case spare < limit || fitting.ID == 0 && large.ID == 0:
+				continue
+			case r.incoming[to.ID] >= balancesPerNode:
+				return false // A fuller target would only pass the data on later.
+			case large.ID != 0 && (fitting.ID == 0 || r.space.sizes[fitting.ID].Bytes < limit/gapShare):
+				r.split(large, limit)
+				return false
+			}
+			r.move(want{set: fitting, old: from.ID, why: catalog.MoveBalance}, to.ID)
+			return true
 		}
 	}
+	return false
 }
 
-// bytesOf returns how much a node holds of a copyset, as far as it has reported.
-func bytesOf(n catalog.Node, id atoll.CopysetID) int64 {
-	for _, s := range n.Report.Sets {
-		if s.ID == id {
-			return s.Bytes
-		}
-	}
-	return 0
-}
-
-// shift moves the largest copyset that does not only turn the scales over and
-// brings its members no nearer to one another.
-func (r *repairer) shift(from, to catalog.Node, used map[atoll.NodeID]float64) bool {
-	var best catalog.Copyset
-	most := int64(0)
+// movable returns the largest set that can go from one node to another as it is, and the smallest that could after
+// a split. Either may be zero. A set may have limit bytes, or wholeLimit if it cannot be split.
+func (r *repairer) movable(from, to catalog.Node, limit, wholeLimit int64) (fitting, large catalog.Copyset) {
 	for _, s := range from.Report.Sets {
-		set, is := r.st.Copysets[s.ID]
-		gain := float64(s.Bytes)/float64(from.Report.Total) + float64(s.Bytes)/float64(to.Report.Total)
-		if !is || s.Bytes <= most || gain > used[from.ID]-used[to.ID] || len(set.Moves) > 0 ||
-			!slices.Contains(set.Nodes, from.ID) || slices.Contains(set.Nodes, to.ID) || r.left(set) < len(set.Nodes) {
-			continue
+		set, size := r.st.Copysets[s.ID], r.space.sizes[s.ID].Bytes
+		switch {
+		case !r.mayShift(set, from, to):
+		case size > limit && r.divisible(set):
+			if large.ID == 0 || size < r.space.sizes[large.ID].Bytes {
+				large = set
+			}
+		case size <= wholeLimit && size > r.space.sizes[fitting.ID].Bytes:
+			fitting = set
 		}
-		stay := slices.DeleteFunc(slices.Clone(set.Nodes), func(id atoll.NodeID) bool { return id == from.ID })
-		a, b := r.nearness(stay, to), r.nearness(stay, from)
-		if a[0] > b[0] || a[0] == b[0] && a[1] > b[1] {
-			continue
-		}
-		best, most = set, s.Bytes
 	}
-	if most == 0 {
+	return fitting, large
+}
+
+// mayShift reports whether a set is at rest, and one node could take another's place in it without bringing
+// the members nearer to one another.
+func (r *repairer) mayShift(set catalog.Copyset, from, to catalog.Node) bool {
+	if !slices.Contains(set.Nodes, from.ID) || slices.Contains(set.Nodes, to.ID) {
 		return false
 	}
-	r.out.Start = append(r.out.Start, startMove{best, catalog.Move{Old: from.ID, New: to.ID, Why: catalog.MoveBalance, Since: r.now.UTC()}})
-	return true
+	atRest := len(set.Moves) == 0 && !r.changed[set.ID] && r.left(set) == len(set.Nodes)
+	stay := others(set.Nodes, from.ID)
+	return atRest && !nearer(r.nearness(stay, to), r.nearness(stay, from))
 }

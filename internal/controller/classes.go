@@ -109,7 +109,7 @@ func (r *repairer) inClass(set catalog.Copyset, stay []atoll.NodeID) (own []cata
 	}
 	l := r.placer.limit(len(stay) + 1)
 	for _, n := range r.nodes {
-		if n.Class() != set.Class || !takes(n) || slices.Contains(set.Nodes, n.ID) || slices.Contains(stay, n.ID) {
+		if n.Class() != set.Class || !takes(n) || slices.Contains(set.Nodes, n.ID) || slices.Contains(stay, n.ID) || !r.fits(set, n) {
 			continue
 		}
 		host, rack := 0, 0
@@ -133,12 +133,6 @@ func (r *repairer) returnToClass() {
 	if len(r.st.Classes) == 0 {
 		return
 	}
-	coming := map[atoll.NodeID]int64{}
-	for _, set := range r.sets {
-		for _, m := range set.Moves {
-			coming[m.New] += r.toCopy(set, m.New)
-		}
-	}
 	for _, set := range r.sets {
 		if set.Class == "" || len(set.Moves) > 0 || r.left(set) < len(set.Nodes) || r.st.CountInClass(set.Nodes, set.Class) == len(set.Nodes) {
 			continue
@@ -148,29 +142,18 @@ func (r *repairer) returnToClass() {
 				continue
 			}
 			stay := others(set.Nodes, old)
-			own := slices.DeleteFunc(r.inClass(set, stay), func(n catalog.Node) bool { return !r.hasSpace(n, coming[n.ID]+r.toCopy(set, n.ID)) })
+			own := slices.DeleteFunc(r.inClass(set, stay), func(n catalog.Node) bool { return !r.hasSpace(n, r.leastMove(set, n)) })
 			if len(own) > 0 {
-				if r.startAmong(want{set, old, catalog.MoveClass, len(set.Nodes)}, stay, own) {
-					to := r.out.Start[len(r.out.Start)-1].move.New
-					coming[to] += r.toCopy(set, to)
-				}
+				r.startAmong(want{set, old, catalog.MoveClass, len(set.Nodes)}, stay, own)
 				break
 			}
 		}
 	}
 }
 
-// toCopy returns how many bytes a node lacks to be a member of a set.
-func (r *repairer) toCopy(set catalog.Copyset, to atoll.NodeID) (bytes int64) {
-	for _, id := range set.Nodes {
-		bytes = max(bytes, bytesOf(r.st.Nodes[id], set.ID))
-	}
-	return max(bytes-bytesOf(r.st.Nodes[to], set.ID), 0)
-}
-
 // hasSpace reports whether a node stays below tightUse with so many more bytes.
 func (r *repairer) hasSpace(n catalog.Node, bytes int64) bool {
-	return use(n)+float64(bytes)/float64(n.Report.Total) < tightUse
+	return r.space.use(n)+float64(bytes)/float64(n.Report.Total) < tightUse
 }
 
 // classes reports the classes that cannot take what media ask of them, and copysets outside their class.

@@ -49,7 +49,8 @@
 //
 //   - D7: Members that are closer together than they need be, from a time of fewer
 //     hosts, are replaced when nothing else is to be repaired. Then nodes are balanced: a copyset of the
-//     fullest goes to the emptiest while their use differs by more than 5 %.
+//     fullest goes to the emptiest while their use differs by more than 4.5 points. No move
+//     makes its target fuller than its source.
 //
 //   - D8: Which server is to have a medium open is decided by the rules O1 to O7
 //     (owners.go, follow.go).
@@ -63,6 +64,10 @@
 //     records it, and gets new members from it. If the class has no node that is far enough from the others,
 //     any node serves, and is replaced once it has one. Nodes are balanced within their class.
 //
-// Copysets of K+M members, for the codes that media want, are made and repaired
-// like any others.
+//   - D11: A move starts only if it leaves its target space for new writes, with all moves under way
+//     counted, and is cancelled if writes take that space. A set of more than 1/32 of the target's disk,
+//     or more than fits there, is split first (catalog K9). Sets that need no move are never split.
+//
+// Copysets of K+M members, for the codes that media want, are made like any others.
+// Encoders put shards on sets of their own with the same members (catalog.ShardCopyset).
 package controller

@@ -287,8 +287,11 @@ func readableMembers(st *catalog.State, set catalog.Copyset) (n int) {
 }
 
 // needs returns how many members of a set must be readable for all that it may hold to be
-// read. Replicas and shards share the sets of a size, so a code of that size decides.
-func needs(st *catalog.State, set catalog.Copyset) int { return max(1, st.DataShards(len(set.Nodes))) }
+// read. A set that is not only for shards may have older ones, so a code of its size decides.
+func needs(st *catalog.State, set catalog.Copyset) int {
+	most := max(1, st.DataShards(len(set.Nodes)))
+	return min(cmp.Or(set.Data, most), most)
+}
 
 func plural(n int, one, many string) string {
 	if n == 1 {

@@ -100,6 +100,7 @@ func TestShardsWithoutRedundancyAreUrgent(t *testing.T) {
 		t.Errorf("with two replicas left: %q", got)
 	}
 	coded(st)
+	st.Copysets[1] = catalog.Copyset{ID: 1, Nodes: st.Copysets[1].Nodes, Data: 2}
 	if got := show(planRepair(st, noon, 0)); got != "1 3>4 lost" {
 		t.Errorf("with two of 2+1 shards left: %q", got)
 	}

@@ -14,7 +14,7 @@ type Repair struct {
 	Moves int   // members being replaced, or added
 	Lost  int   // of these, for members that are lost or fail
 	Stuck int   // copysets with a member to be replaced that no node can take the place of
-	Bytes int64 // still to be copied, as far as the new members have listed it
+	Bytes int64 // still to be copied
 	Rate  int64 // bytes a second
 }
 
@@ -34,7 +34,8 @@ func Repairs(st *catalog.State, now time.Time, after time.Duration) (out Repair)
 			out.Rate += h.Rate
 		}
 	}
-	out.Stuck = len(planRepair(st, now, after).Stuck)
+	p := planRepair(st, now, after)
+	out.Stuck, out.Bytes = len(p.Stuck), max(out.Bytes, p.Bytes)
 	return out
 }
 
@@ -90,7 +91,33 @@ func mayLeave(st *catalog.State, ids []atoll.NodeID) error {
 	if used > free/10*9 {
 		return fmt.Errorf("it holds %s, the other nodes have %s free; add a node first: %w", atoll.FormatSize(used), atoll.FormatSize(free), atoll.ErrNoSpace)
 	}
+	held, fits := drainable(st, ids)
+	if held > fits {
+		return fmt.Errorf("it holds %s, the nodes without a replica of that have space for %s; add a node first: %w", atoll.FormatSize(held), atoll.FormatSize(fits), atoll.ErrNoSpace)
+	}
 	return nil
+}
+
+// drainable returns the bytes that some nodes have yet to give to others, and at most how many of them those can take.
+func drainable(st *catalog.State, ids []atoll.NodeID) (held, fits int64) {
+	space, shared := newForecast(st), map[atoll.NodeID]int64{}
+	for _, set := range st.Copysets {
+		for _, id := range set.Nodes {
+			if !slices.Contains(ids, id) || set.Leaving(id) {
+				continue
+			}
+			held += space.sizes[set.ID].Bytes
+			for _, member := range set.Nodes {
+				shared[member] += space.sizes[set.ID].Bytes
+			}
+		}
+	}
+	for _, n := range st.Nodes {
+		if takes(n) && !slices.Contains(ids, n.ID) {
+			fits += min(max(space.spare(n)+n.Report.Stray, 0), held-shared[n.ID])
+		}
+	}
+	return held, fits
 }
 
 // MayRemove returns why a node cannot be removed without losing data, or nil.

@@ -97,6 +97,15 @@ func (c *Controller) carryOut(ctx context.Context, p repairPlan) error {
 			c.log.InfoContext(ctx, "replacement started", "copyset", m.set.ID, "old", m.move.Old, "node", m.move.New, "why", m.move.Why)
 		}
 	}
+	for _, s := range p.Split {
+		err := c.split(ctx, s.set, s.halvings)
+		if err != nil && !errors.Is(err, atoll.ErrConflict) {
+			return err
+		}
+		if err == nil {
+			c.log.InfoContext(ctx, "copyset split", "copyset", s.set.ID, "count", 1<<s.halvings)
+		}
+	}
 	for _, set := range p.Classify {
 		if err := c.cat.SetCopysetClass(ctx, set); err != nil {
 			return err

@@ -51,6 +51,8 @@ type repairPlan struct {
 	Remove []atoll.NodeID // These nodes are drained and were to be removed then.
 
 	Classify []catalog.Copyset // These sets have a new Class.
+	Split    []splitSet        // These sets are too large for the moves that they need.
+	Bytes    int64             // So much has yet to be copied for the moves that are under way or wanted.
 }
 
 // planRepair decides which members of copysets are to be replaced by which
@@ -66,6 +68,9 @@ func planRepair(st *catalog.State, now time.Time, after time.Duration) repairPla
 			r.out.Remove = append(r.out.Remove, n.ID)
 		}
 	}
+	for _, bytes := range r.space.coming {
+		r.out.Bytes += bytes
+	}
 	var wants []want
 	for _, set := range r.sets {
 		if len(set.Moves) > 0 {
@@ -78,16 +83,17 @@ func planRepair(st *catalog.State, now time.Time, after time.Duration) repairPla
 	})
 	started := make(map[atoll.CopysetID]bool)
 	for _, w := range wants {
+		r.out.Bytes += r.space.sizes[w.set.ID].Bytes
 		// One change of a set at a time; the next plan goes on with it.
 		if len(r.out.Start) < movesPerPlan && !started[w.set.ID] && !r.changed[w.set.ID] {
 			started[w.set.ID] = r.start(w)
 		}
 	}
 	if len(wants) == 0 && len(r.out.Cancel) == 0 {
-		if r.apart(); len(r.out.Start) == 0 {
+		if r.apart(); len(r.out.Start)+len(r.out.Split) == 0 {
 			r.returnToClass()
 		}
-		if len(r.out.Start) == 0 {
+		if len(r.out.Start)+len(r.out.Split) == 0 {
 			r.balance()
 		}
 	}
@@ -120,6 +126,7 @@ type repairer struct {
 	member   map[atoll.NodeID]int
 	with     map[[2]atoll.NodeID]int // sets that two nodes share
 	changed  map[atoll.CopysetID]bool
+	space    *forecast
 	placer   *placer // for its limits; made when a set with a class needs it
 	out      repairPlan
 }
@@ -129,7 +136,7 @@ func newRepairer(st *catalog.State, now time.Time, after time.Duration) *repaire
 		after = DefaultRepairAfter
 	}
 	r := &repairer{st: st, now: now, after: after, incoming: map[atoll.NodeID]int{}, member: map[atoll.NodeID]int{},
-		with: map[[2]atoll.NodeID]int{}, changed: map[atoll.CopysetID]bool{}}
+		with: map[[2]atoll.NodeID]int{}, changed: map[atoll.CopysetID]bool{}, space: newForecast(st)}
 	for _, p := range st.Processes {
 		if r.began.IsZero() || p.Started.Before(r.began) {
 			r.began = p.Started
@@ -223,9 +230,18 @@ func (r *repairer) left(set catalog.Copyset) (n int) {
 	return n
 }
 
+// needs returns how many members of a set must be readable, as far as urgency goes. Shards from before
+// catalog.LevelSplitCopysets may lie among replicas, but that is no reason to copy all of those.
+func (r *repairer) needs(set catalog.Copyset) int {
+	if set.Data == 0 && r.st.Copies[len(set.Nodes)] {
+		return 1
+	}
+	return needs(r.st, set)
+}
+
 // wants lists the members of a set that are to be replaced.
 func (r *repairer) wants(set catalog.Copyset) (out []want) {
-	left, reads, need := r.left(set), readableMembers(r.st, set), needs(r.st, set)
+	left, reads, need := r.left(set), readableMembers(r.st, set), r.needs(set)
 	stay := len(set.Nodes)
 	for _, m := range set.Moves {
 		if m.Old != 0 {
@@ -254,6 +270,8 @@ func (r *repairer) wants(set catalog.Copyset) (out []want) {
 
 // review cancels moves that have no sense any more.
 func (r *repairer) review(set catalog.Copyset) {
+	alone := readableMembers(r.st, set) <= r.needs(set)
+	lost := func(id atoll.NodeID) bool { return r.fate(id, alone) == catalog.MoveLost }
 	for _, m := range set.Moves {
 		to, old := r.st.Nodes[m.New], r.st.Nodes[m.Old]
 		back := m.Old != 0 && readable(old) && old.State == catalog.NodeActive && !old.Report.ReadOnly
@@ -263,6 +281,11 @@ func (r *repairer) review(set catalog.Copyset) {
 			why = "the new member cannot take it"
 		case to.Up && (to.Report.ReadOnly || to.Report.Full):
 			why = "the new member accepts no writes"
+		case r.space.overfills(set, to):
+			why = "the new member has too little free space"
+			r.space.coming[m.New] -= r.space.toCopy(set, m.New)
+		case m.Why == catalog.MoveBalance && slices.ContainsFunc(others(set.Nodes, m.Old), lost):
+			why = "another member is lost"
 		case back && m.Why == catalog.MoveDrain:
 			why = "the old member's drain was canceled"
 		case back && (m.Why == catalog.MoveLost || m.Why == catalog.MoveErrors):
@@ -278,7 +301,7 @@ func (r *repairer) review(set catalog.Copyset) {
 	}
 }
 
-// start chooses the new member; false if none can be had now.
+// start chooses the new member, or has the set split for it; false if none can be had now.
 func (r *repairer) start(w want) bool {
 	stay := make([]atoll.NodeID, 0, atoll.MaxCopies)
 	for _, id := range w.set.Nodes {
@@ -294,10 +317,13 @@ func (r *repairer) start(w want) bool {
 
 // startAmong is start with the members that stay, and the nodes to choose from.
 func (r *repairer) startAmong(w want, stay []atoll.NodeID, nodes []catalog.Node) bool {
+	if !r.space.counted(w.set) {
+		return false
+	}
 	best, can := catalog.Node{}, false
 	near := [2]int{atoll.MaxCopies, atoll.MaxCopies}
 	for _, n := range nodes {
-		if !takes(n) || slices.Contains(w.set.Nodes, n.ID) || slices.Contains(stay, n.ID) {
+		if !takes(n) || slices.Contains(w.set.Nodes, n.ID) || slices.Contains(stay, n.ID) || !r.fits(w.set, n) {
 			continue
 		}
 		can = true
@@ -312,6 +338,11 @@ func (r *repairer) startAmong(w want, stay []atoll.NodeID, nodes []catalog.Node)
 		r.out.Stuck = append(r.out.Stuck, w.set.ID)
 		return false
 	}
+	most := min(unit(best), max(r.space.spare(best), 0))
+	if r.space.toCopy(w.set, best.ID) > most && r.divisible(w.set) {
+		r.split(w.set, most)
+		return true
+	}
 	limit := movesPerNode
 	if healing := best.Report.Healing; healing != nil { // Moves that have stalled must not hold up the others.
 		limit += healing.Stall.Segments
@@ -319,9 +350,17 @@ func (r *repairer) startAmong(w want, stay []atoll.NodeID, nodes []catalog.Node)
 	if r.incoming[best.ID] >= limit {
 		return false // it has enough to do; the next plan comes when some of it is done
 	}
-	r.incoming[best.ID]++
-	r.out.Start = append(r.out.Start, startMove{w.set, catalog.Move{Old: w.old, New: best.ID, Why: w.why, Since: r.now.UTC()}})
+	r.move(w, best.ID)
 	return true
+}
+
+// move plans a move, which the rest of the plan then reckons with.
+func (r *repairer) move(w want, to atoll.NodeID) {
+	m := catalog.Move{Old: w.old, New: to, Why: w.why, Since: r.now.UTC()}
+	r.incoming[to]++
+	r.changed[w.set.ID] = true
+	r.space.addMove(w.set, m)
+	r.out.Start = append(r.out.Start, startMove{w.set, m})
 }
 
 // nearness counts the nodes of a list in the rack of n, and on its host.
@@ -340,7 +379,8 @@ func (r *repairer) nearness(list []atoll.NodeID, n catalog.Node) (near [2]int) {
 }
 
 // better chooses between two nodes that are equally far from the others: the one of
-// the set's class, the heir, then the one with less to do, more room, and less in common with them.
+// the set's class, the heir, then the one that is less above the mean use, has less to do, more room,
+// and less in common with them.
 func (r *repairer) better(w want, stay []atoll.NodeID, a, b catalog.Node) bool {
 	if class := w.set.Class; class != "" && (a.Class() == class) != (b.Class() == class) {
 		return a.Class() == class
@@ -355,9 +395,11 @@ func (r *repairer) better(w want, stay []atoll.NodeID, a, b catalog.Node) bool {
 		}
 		return n
 	}
+	excess := func(n catalog.Node) int { return int(20 * max(r.space.use(n)-r.space.mean, 0)) }
 	return cmp.Or(
+		cmp.Compare(excess(a), excess(b)),
 		cmp.Compare(r.incoming[a.ID], r.incoming[b.ID]),
-		cmp.Compare(int(20*use(a)), int(20*use(b))),
+		cmp.Compare(int(20*r.space.use(a)), int(20*r.space.use(b))),
 		cmp.Compare(shared(a.ID), shared(b.ID)),
 		cmp.Compare(mix(int(w.set.ID), a.ID), mix(int(w.set.ID), b.ID)),
 	) < 0

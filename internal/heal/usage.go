@@ -77,12 +77,14 @@ func countUsage(st *catalog.State, id atoll.NodeID, node Node) (u usage, err err
 		}
 		for _, c := range page {
 			set := st.CopysetOf(c.Seg)
+			if set.ID == 0 {
+				continue
+			}
 			s := sums[set.ID]
-			if s.Joining || slices.Contains(set.Nodes, id) {
-				s.ID, s.Splits, s.Single = set.ID, len(set.Splits), s.Bytes == 0
-				s.Bytes += c.Size.Bytes()
-				sums[set.ID] = s
-			} else if set.ID != 0 {
+			s.ID, s.Splits, s.Single = set.ID, len(set.Splits), s.Bytes == 0
+			s.Bytes, s.Stray = s.Bytes+c.Size.Bytes(), !s.Joining && !slices.Contains(set.Nodes, id)
+			sums[set.ID] = s
+			if s.Stray {
 				u.stray += c.Size.Bytes()
 			}
 		}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/controller"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/stream"
 )
@@ -108,11 +107,10 @@ func (c *comparer) gathered(st *catalog.State) error {
 type inventory struct {
 	nodes map[atoll.NodeID]bool // that were listed
 	media map[atoll.MediumID][]stream.Copy
-	sets  map[atoll.CopysetID]map[atoll.NodeID]int
 }
 
 func (c *comparer) list(ctx context.Context, st *catalog.State) (*inventory, error) {
-	inv := &inventory{map[atoll.NodeID]bool{}, map[atoll.MediumID][]stream.Copy{}, map[atoll.CopysetID]map[atoll.NodeID]int{}}
+	inv := &inventory{map[atoll.NodeID]bool{}, map[atoll.MediumID][]stream.Copy{}}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	var errs []error
@@ -131,10 +129,6 @@ func (c *comparer) list(ctx context.Context, st *catalog.State) (*inventory, err
 			inv.nodes[n.ID] = true
 			for _, s := range segs {
 				inv.media[s.Seg.Medium] = append(inv.media[s.Seg.Medium], stream.Copy{Node: n.ID, SegmentInfo: s})
-				if inv.sets[s.Seg.Copyset] == nil {
-					inv.sets[s.Seg.Copyset] = map[atoll.NodeID]int{}
-				}
-				inv.sets[s.Seg.Copyset][n.ID]++
 			}
 		})
 	}
@@ -185,14 +179,8 @@ func (c *comparer) findOne(ctx context.Context, id atoll.MediumID, copies []stre
 
 // record enters what was found. It may be repeated.
 func (c *comparer) record(ctx context.Context, st *catalog.State, inv *inventory, found map[atoll.MediumID]medium.Found) error {
-	var noted []catalog.Copyset
-	for _, f := range found {
-		noted = append(noted, f.Sets...)
-	}
-	for _, set := range controller.FoundSets(st.Copysets, noted, inv.sets, func(id atoll.NodeID) bool { return inv.nodes[id] }) {
-		if err := c.w.cat.PutFoundCopyset(ctx, set); err != nil {
-			return err
-		}
+	if err := c.recordCopysets(ctx, st, inv, found); err != nil {
+		return err
 	}
 	// Parents go before their clones.
 	ids := slices.SortedFunc(maps.Keys(found), func(a, b atoll.MediumID) int {

@@ -248,6 +248,9 @@ func (e *encoder) run(ctx context.Context) error {
 		return e.commit(ctx)
 	}
 	set, err := m.opts.Nodes.PickCodedIn(ctx, e.class, e.code.Data, e.code.Parity)
+	if err == nil {
+		set, err = m.opts.Catalog.ShardCopyset(ctx, set, e.code.Data)
+	}
 	if err != nil {
 		return err
 	}

@@ -141,6 +141,41 @@ func (d *warden) order(id atoll.NodeID, state catalog.NodeState) error {
 	return err
 }
 
+// split halves the copyset of one of a machine's segments, sealed or not. It may then move a half as balancing
+// does, so that the halves have different members.
+func (d *warden) split(m *machine, rng *rand.Rand) {
+	d.mu.Lock()
+	p := d.p
+	d.mu.Unlock()
+	n, _ := m.running()
+	if p == nil || n == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(d.w.ctx, 10*time.Second)
+	defer cancel()
+	list, err := n.List(ctx, atoll.SegmentID{}, 1<<20)
+	if err != nil || len(list) == 0 {
+		return
+	}
+	recent := list[len(list)-1-rng.IntN(min(len(list), 8))]
+	_, half, err := p.catalog.SplitCopyset(ctx, p.catalog.State().CopysetOf(recent.Seg))
+	if err != nil {
+		return
+	}
+	d.w.note("split", half.ID)
+	to := d.w.machines[rng.IntN(len(d.w.machines))]
+	_, err = p.catalog.StartMove(ctx, half, catalog.Move{Old: m.id, New: to.id, Why: catalog.MoveBalance})
+	d.w.note("balance", half.ID, kindOf(err))
+}
+
+// splits divides copysets while the nemesis does its work.
+func (n *nemesis) splits(until time.Duration) {
+	w, rng := n.w, rand.New(rand.NewPCG(n.w.seed, 0x73706c69))
+	for w.sleep(w.ctx, "splits", time.Duration(300+rng.IntN(2500))*time.Millisecond) && w.now() < until {
+		w.warden.split(w.machines[rng.IntN(len(w.machines))], rng)
+	}
+}
+
 // settled reports whether no node that is lost or drained is a member of any
 // copyset, and none is being replaced.
 func (d *warden) settled() bool {
@@ -297,7 +332,7 @@ func lossConfig(seed uint64) config {
 	return c
 }
 
-// TestLosses runs seeds in which machines are lost for good or drained: others
+// TestLosses runs seeds in which machines are lost for good or drained, and copysets split: others
 // take their places, whatever else goes wrong and whoever repairs dies. At last
 // every acknowledged write is there, and every member of every copyset holds
 // every segment. ATOLL_SIM_LOSSES sets how many seeds, ATOLL_SIM_LOSS runs one.
@@ -320,7 +355,7 @@ func TestLosses(t *testing.T) {
 		}
 		count = 1
 	}
-	lost, ops := 0, 0
+	lost, splits, ops := 0, 0, 0
 	for seed := first; seed < first+uint64(count) && !t.Failed(); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			cfg := lossConfig(seed)
@@ -332,8 +367,11 @@ func TestLosses(t *testing.T) {
 			if r.err != nil {
 				t.Fatalf("%v\nrepeat: ATOLL_SIM_LOSS=%d go test ./internal/sim -run 'TestLosses$' -v", r.err, seed)
 			}
-			lost, ops = lost+r.counts["lost"], ops+len(r.hist.ops)
+			lost, splits, ops = lost+r.counts["lost"], splits+r.counts["split"], ops+len(r.hist.ops)
 		})
 	}
-	t.Logf("%d seeds, %d machines lost, %d operations", count, lost, ops)
+	if count > 1 && ops > 0 && splits == 0 {
+		t.Error("no copyset was split")
+	}
+	t.Logf("%d seeds, %d machines lost, %d splits, %d operations", count, lost, splits, ops)
 }

@@ -174,6 +174,7 @@ func (w *world) live() {
 	if w.cfg.losses {
 		w.addWarden()
 		w.wg.Go(func() { n.loses(until) })
+		w.wg.Go(func() { n.splits(until) })
 	}
 	n.run(until)
 	w.heal1()
