@@ -113,6 +113,7 @@ func TestFullClusterGainsAServer(t *testing.T) {
 	var status struct{ UsableFreeBytes int }
 	first.ask(&status, "status")
 	promised, written := status.UsableFreeBytes>>20, fillNewVolume(first, "new", 1000)
+	nodes, use = nodeSpaces(first)
 	t.Logf("%d MiB were promised and %d written", promised, written)
 	if promised < 150 || written < promised*9/10 || written > promised*11/10 {
 		t.Error("want at least 150 MiB promised, and that written within 10 %")

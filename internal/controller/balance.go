@@ -2,7 +2,9 @@ package controller
 
 import (
 	"cmp"
+	"math"
 	"slices"
+	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
 )
@@ -13,7 +15,28 @@ const (
 	// balancesPerNode bounds the moves for balance to one node, and balancesAtOnce all that are under way.
 	balancesPerNode = 16
 	balancesAtOnce  = 64
+	// Balancing waits for steadyTime whenever the cluster's use has changed by steadyUse.
+	steadyUse  = 0.005
+	steadyTime = 3 * time.Second
 )
+
+// useTrend tells whether the nodes' reports can be compared. They are of different moments, so while disks
+// fill quickly, whichever node reported last seems the fullest.
+type useTrend struct {
+	use   float64
+	since time.Time
+}
+
+// filter takes balancing out of a plan unless the cluster's use is steady.
+func (t *useTrend) filter(p repairPlan, now time.Time) repairPlan {
+	if math.Abs(p.Use-t.use) > steadyUse {
+		t.use, t.since = p.Use, now
+	}
+	if p.Balances && now.Sub(t.since) < steadyTime {
+		p.Start, p.Split = nil, nil
+	}
+	return p
+}
 
 // balance proposes to move members of copysets from the fullest nodes to the
 // emptiest of their class. It is the last thing planned: only when nothing is to be repaired.
@@ -39,6 +62,7 @@ func (r *repairer) balance() {
 			moving++
 		}
 	}
+	r.out.Balances = true
 	for moving < balancesAtOnce && r.balanceOnce(nodes) {
 		moving++
 	}

@@ -292,6 +292,23 @@ func TestMoveYieldsToWrites(t *testing.T) {
 	}
 }
 
+func TestBalanceWaitsForSteadyUse(t *testing.T) {
+	st := cluster(4)
+	set(st, 1, 1, 2, 3)
+	var trend useTrend
+	for second, free := range []int64{400, 350, 300, 300, 299, 298} {
+		change(st, 1, func(n *catalog.Node) { n.Report.Free, n.Report.Sets = free, []catalog.SetBytes{{ID: 1, Bytes: 20}} })
+		p := trend.filter(planRepair(st, noon, 0), noon.Add(time.Duration(second)*time.Second))
+		if (len(p.Start) > 0) != (second == 5) {
+			t.Errorf("in second %d the plan is %q", second, show(p))
+		}
+	}
+	down(st, 1, time.Hour)
+	if show(trend.filter(planRepair(st, noon, 0), noon.Add(6*time.Second))) != "1 1>4 lost" {
+		t.Error("repair waits too")
+	}
+}
+
 func TestRebootIsUrgentOnlyForShards(t *testing.T) {
 	st := cluster(4)
 	st.Copies[2], st.Copies[3] = true, true
@@ -318,7 +335,7 @@ func TestGrowthKeepsRecordsFew(t *testing.T) {
 		m.settle()
 		m.wantEven()
 		t.Logf("%d copysets", len(m.st.Copysets))
-		if len(m.st.Copysets) > 2000 {
+		if len(m.st.Copysets) > 600 {
 			t.Errorf("100 nodes have %d copysets", len(m.st.Copysets))
 		}
 	}

@@ -33,10 +33,11 @@ type Media interface {
 // notes which of them are settled. The new members do the rest.
 func (c *Controller) repairing(ctx context.Context) {
 	s := &settler{c: c, tried: map[atoll.MediumID]time.Time{}}
+	var trend useTrend
 	for {
 		changed := c.cat.Changed()
 		st := c.cat.State()
-		p := planRepair(st, time.Now(), c.repairAfter)
+		p := trend.filter(planRepair(st, time.Now(), c.repairAfter), time.Now())
 		if st.Restored != nil {
 			p = repairPlan{}
 		}

@@ -53,12 +53,15 @@ type repairPlan struct {
 	Classify []catalog.Copyset // These sets have a new Class.
 	Split    []splitSet        // These sets are too large for the moves that they need.
 	Bytes    int64             // So much has yet to be copied for the moves that are under way or wanted.
+	Use      float64           // This part of the working nodes is in use.
+	Balances bool              // Start and Split serve only the balance.
 }
 
 // planRepair decides which members of copysets are to be replaced by which
 // nodes. It is a pure function of the state and the time.
 func planRepair(st *catalog.State, now time.Time, after time.Duration) repairPlan {
 	r := newRepairer(st, now, after)
+	r.out.Use = r.space.mean
 	r.classify()
 	for _, n := range r.nodes {
 		if n.State != catalog.NodeRemoved && (gone(n) == n.Down.IsZero() || n.Down.Sub(now) > clockSlack) {

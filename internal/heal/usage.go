@@ -16,6 +16,8 @@ const (
 	recountShare = 400
 	// countPage is how many segments are listed at a time.
 	countPage = 1000
+	// countTime bounds how long a paused node holds up its report.
+	countTime = time.Second
 )
 
 // usage is how many bytes a node holds of each copyset.
@@ -63,7 +65,7 @@ func revisionsOf(st *catalog.State, id atoll.NodeID) (sum int64) {
 }
 
 func countUsage(st *catalog.State, id atoll.NodeID, node Node) (u usage, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), listTime)
+	ctx, cancel := context.WithTimeout(context.Background(), countTime)
 	defer cancel()
 	sums := map[atoll.CopysetID]catalog.SetBytes{}
 	for _, set := range incoming(st, id) {
