@@ -23,7 +23,10 @@ func (st *State) UsableFree(replicas int) int64 {
 	reclaimable := min(float64(st.SpaceUse().Reclaimable)/float64(max(held, 1)), 1)
 	domains := domainsOf(slices.Collect(maps.Values(st.Nodes)), reclaimable)
 	placed := min(up, replicas)
-	return domains.holds(placed) * int64(placed) / int64(max(replicas, 1))
+	if domains.sum(func(int64) int64 { return 1 }, int64(replicas), int64(replicas)) == int64(replicas-1) {
+		placed = replicas - 1 // Writes go on beside a node that is up but has failed.
+	}
+	return domains.holds(placed) * int64(min(up, replicas)) / int64(max(replicas, 1))
 }
 
 // domains has the free bytes of nodes, by rack and host.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
@@ -85,9 +86,12 @@ func (r *repairer) balanceOnce(nodes []catalog.Node) bool {
 			}
 			level := int64(gap / (1/float64(from.Report.Total) + 1/float64(to.Report.Total)))
 			limit, spare := min(level, unit(to)), r.space.spare(to)
+			if spare < limit || r.isBarred(route{from.ID, to.Rack, ""}) || r.isBarred(route{from.ID, to.Rack, to.Host}) {
+				continue
+			}
 			fitting, large := r.movable(from, to, limit, min(level, spare))
 			switch {
-			case spare < limit || fitting.ID == 0 && large.ID == 0:
+			case fitting.ID == 0 && large.ID == 0:
 				continue
 			case r.incoming[to.ID] >= balancesPerNode:
 				return false // A fuller target would only pass the data on later.
@@ -100,6 +104,24 @@ func (r *repairer) balanceOnce(nodes []catalog.Node) bool {
 		}
 	}
 	return false
+}
+
+// route leads from a node to a host, or to any host of a rack if host is empty.
+type route struct {
+	from       atoll.NodeID
+	rack, host string
+}
+
+// isBarred reports whether failure domains keep all of a node's data from a route. The answer is kept for the
+// plan, because a cluster that cannot be evened out would else search every pair of nodes each time.
+func (r *repairer) isBarred(way route) bool {
+	barred, known := r.barred[way]
+	if !known {
+		from, to := r.st.Nodes[way.from], catalog.Node{Rack: way.rack, Host: way.host}
+		barred = !slices.ContainsFunc(from.Report.Sets, func(s catalog.SetBytes) bool { return r.mayShift(r.st.Copysets[s.ID], from, to) })
+		r.barred[way] = barred
+	}
+	return barred
 }
 
 // movable returns the largest set that can go from one node to another as it is, and the smallest that could after

@@ -309,6 +309,34 @@ func TestBalanceWaitsForSteadyUse(t *testing.T) {
 	}
 }
 
+func TestUnreportedSetsNeedSpaceToo(t *testing.T) {
+	st := cluster(4)
+	var listed []catalog.SetBytes
+	for id := range atoll.CopysetID(2 * catalog.MaxReportedSets) {
+		set(st, id+1, 1, 2, 3)
+		listed = append(listed, catalog.SetBytes{ID: id + 1, Bytes: 100})
+	}
+	for id := range atoll.NodeID(2) {
+		change(st, id+1, func(n *catalog.Node) { n.Report.Sets = listed[catalog.MaxReportedSets:] })
+	}
+	down(st, 3, time.Hour)
+	moves := len(planRepair(st, noon, 0).Start)
+	if moves != 4 {
+		t.Errorf("%d sets of 100 bytes go to a node with 500 free", moves)
+	}
+}
+
+func TestBalanceYieldsToRepair(t *testing.T) {
+	st := cluster(5)
+	set(st, 1, 1, 2, 3)
+	st.Copysets[2] = catalog.Copyset{ID: 2, Nodes: []atoll.NodeID{1, 2, 4}, Moves: []catalog.Move{{Old: 1, New: 5, Why: catalog.MoveBalance}}}
+	down(st, 3, time.Hour)
+	got := show(planRepair(st, noon, 0))
+	if got != "1 3>4 lost, cancel 2 5" {
+		t.Errorf("the plan is %q", got)
+	}
+}
+
 func TestRebootIsUrgentOnlyForShards(t *testing.T) {
 	st := cluster(4)
 	st.Copies[2], st.Copies[3] = true, true

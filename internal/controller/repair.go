@@ -67,6 +67,7 @@ func planRepair(st *catalog.State, now time.Time, after time.Duration) repairPla
 		if n.State != catalog.NodeRemoved && (gone(n) == n.Down.IsZero() || n.Down.Sub(now) > clockSlack) {
 			r.out.Down = append(r.out.Down, n)
 		}
+		r.losing = r.losing || r.member[n.ID] > 0 && r.fate(n.ID, false) == catalog.MoveLost
 		if n.State == catalog.NodeDraining && n.Remove && r.member[n.ID]+r.incoming[n.ID] == 0 {
 			r.out.Remove = append(r.out.Remove, n.ID)
 		}
@@ -130,6 +131,8 @@ type repairer struct {
 	with     map[[2]atoll.NodeID]int // sets that two nodes share
 	changed  map[atoll.CopysetID]bool
 	space    *forecast
+	losing   bool // Some member of a copyset is lost.
+	barred   map[route]bool
 	placer   *placer // for its limits; made when a set with a class needs it
 	out      repairPlan
 }
@@ -139,7 +142,7 @@ func newRepairer(st *catalog.State, now time.Time, after time.Duration) *repaire
 		after = DefaultRepairAfter
 	}
 	r := &repairer{st: st, now: now, after: after, incoming: map[atoll.NodeID]int{}, member: map[atoll.NodeID]int{},
-		with: map[[2]atoll.NodeID]int{}, changed: map[atoll.CopysetID]bool{}, space: newForecast(st)}
+		with: map[[2]atoll.NodeID]int{}, changed: map[atoll.CopysetID]bool{}, barred: map[route]bool{}, space: newForecast(st)}
 	for _, p := range st.Processes {
 		if r.began.IsZero() || p.Started.Before(r.began) {
 			r.began = p.Started
@@ -244,7 +247,7 @@ func (r *repairer) needs(set catalog.Copyset) int {
 
 // wants lists the members of a set that are to be replaced.
 func (r *repairer) wants(set catalog.Copyset) (out []want) {
-	left, reads, need := r.left(set), readableMembers(r.st, set), r.needs(set)
+	left, reads, need := r.left(set), readableMembers(r.st, set), needs(r.st, set)
 	stay := len(set.Nodes)
 	for _, m := range set.Moves {
 		if m.Old != 0 {
@@ -252,7 +255,7 @@ func (r *repairer) wants(set catalog.Copyset) (out []want) {
 		}
 	}
 	for _, id := range set.Nodes {
-		why := r.fate(id, reads <= need && len(set.Nodes) > 1)
+		why := r.fate(id, reads <= r.needs(set) && len(set.Nodes) > 1)
 		if why == "" || set.Leaving(id) {
 			continue
 		}
@@ -289,6 +292,9 @@ func (r *repairer) review(set catalog.Copyset) {
 			r.space.coming[m.New] -= r.space.toCopy(set, m.New)
 		case m.Why == catalog.MoveBalance && slices.ContainsFunc(others(set.Nodes, m.Old), lost):
 			why = "another member is lost"
+		case m.Why == catalog.MoveBalance && back && r.losing:
+			why = "repair comes first"
+			r.space.coming[m.New] -= r.space.toCopy(set, m.New)
 		case back && m.Why == catalog.MoveDrain:
 			why = "the old member's drain was canceled"
 		case back && (m.Why == catalog.MoveLost || m.Why == catalog.MoveErrors):

@@ -38,6 +38,7 @@ func newForecast(st *catalog.State) *forecast {
 		}
 	}
 	for _, set := range st.Copysets {
+		f.boundUnlisted(set)
 		for _, id := range set.Nodes {
 			if f.held[holding{id, set.ID}].Joining {
 				f.addMove(set, catalog.Move{New: id})
@@ -81,6 +82,24 @@ func (f *forecast) addReport(n catalog.Node) {
 			f.used[n.ID] -= s.Bytes
 		}
 	}
+}
+
+// boundUnlisted gives a size to a set that its members' reports had no place for: that of their last and
+// smallest entries. Such a set is not split, as nobody would report the parts either.
+func (f *forecast) boundUnlisted(set catalog.Copyset) {
+	var bound int64
+	for _, id := range set.Nodes {
+		list := f.st.Nodes[id].Report.Sets
+		if !readable(f.st.Nodes[id]) {
+			continue
+		}
+		if len(list) < catalog.MaxReportedSets || f.held[holding{id, set.ID}].ID != 0 {
+			return
+		}
+		last := list[len(list)-1].Bytes
+		bound = min(cmp.Or(bound, last), last)
+	}
+	f.sizes[set.ID] = catalog.SetBytes{ID: set.ID, Bytes: bound, Single: true}
 }
 
 // addMove counts a move as done.

@@ -27,7 +27,7 @@ func (c *comparer) recordCopysets(ctx context.Context, st *catalog.State, inv *i
 		coded = coded || f.Record != nil && f.Record.Policy.SealedCode().Data > 0
 	}
 	if coded {
-		if err := c.findShards(ctx, st, segs); err != nil {
+		if err := c.findShards(ctx, st, segs, found); err != nil {
 			return err
 		}
 	}
@@ -108,13 +108,20 @@ func holdersOf(st *catalog.State, replicas []stream.Copy, dropped []atoll.Segmen
 	return out
 }
 
-// findShards looks at the segments that are on other nodes than the catalog says.
-func (c *comparer) findShards(ctx context.Context, st *catalog.State, segs []controller.FoundSegment) error {
+// findShards looks at the segments that are on other nodes than the catalog says. Members may also have changed
+// positions among themselves, so it looks at one segment that may be coded in each 1/1024 of a copyset too.
+func (c *comparer) findShards(ctx context.Context, st *catalog.State, segs []controller.FoundSegment, found map[atoll.MediumID]medium.Found) error {
+	const samples = 1 << 10
+	sampled := map[[2]uint32]bool{}
 	all, ctx := errgroup.WithContext(ctx)
 	all.SetLimit(compareAtOnce)
 	for i, s := range segs {
-		members := st.CopysetOf(s.ID).Nodes
-		if slices.ContainsFunc(s.Holders, func(id atoll.NodeID) bool { return !slices.Contains(members, id) }) {
+		set, rec := st.CopysetOf(s.ID), found[s.ID.Medium].Record
+		moved := slices.ContainsFunc(s.Holders, func(id atoll.NodeID) bool { return !slices.Contains(set.Nodes, id) })
+		mayBeCoded := set.Data > 0 || rec != nil && rec.Policy.SealedCode().Data > 0
+		part := [2]uint32{uint32(set.ID), catalog.SplitHash(s.ID) % samples}
+		if moved || mayBeCoded && !sampled[part] {
+			sampled[part] = sampled[part] || mayBeCoded
 			all.Go(func() error { return c.findPlaces(ctx, &segs[i]) })
 		}
 	}

@@ -22,7 +22,8 @@ func (m *Medium) noted(h catalog.Head) *noted {
 	sets := m.opts.Catalog.State().Copysets
 	for _, u := range h.Unsealed {
 		set, is := sets[u.Seg.Copyset]
-		if is && !slices.ContainsFunc(n.Sets, func(s catalog.Copyset) bool { return s.ID == set.ID }) {
+		whole := is && set.Depth() == 0 // The members of one half say nothing about the other.
+		if whole && !slices.ContainsFunc(n.Sets, func(s catalog.Copyset) bool { return s.ID == set.ID }) {
 			n.Sets = append(n.Sets, catalog.Copyset{ID: set.ID, Nodes: set.Nodes, Version: set.Version})
 		}
 	}
