@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -124,13 +125,21 @@ func TestReplicasRiseWithNodes(t *testing.T) {
 			moveDir(t, first.cfg.Disks[0], filepath.Join(testDir(t), "gone"))
 			eventually(t, "node 1 is down", func() bool { return !nodeIsUp(first, 1) })
 			export.Release(dev)
-			rec, err := first.cat.MediumByName(t.Context(), "open")
-			if err != nil {
-				t.Fatal(err)
-			}
-			eventually(t, "closed", func() bool { return first.volumes.CloseID(t.Context(), rec.ID) })
 			for _, name := range []string{"closed", "open"} {
-				dev := open(t, second, name) // This server has nothing in its cache.
+				rec, err := first.cat.MediumByName(t.Context(), name)
+				if err != nil {
+					t.Fatal(err)
+				}
+				eventually(t, "the leader, which opens media to repair them, has let go", func() bool {
+					if !first.volumes.CloseID(t.Context(), rec.ID) {
+						return false
+					}
+					dev, _, err = openExport(t.Context(), second, name) // This server has nothing in its cache.
+					return !errors.Is(err, atoll.ErrBusy)
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
 				verify(t, dev, 16)
 				export.Release(dev)
 			}
