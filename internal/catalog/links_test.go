@@ -70,7 +70,7 @@ func TestMediaDoNotBounce(t *testing.T) {
 func TestSuccessorMustBeAliveAndReachReplicas(t *testing.T) {
 	a := atoll.UUID{'a'}
 	st := linkedState("abc", []string{"ab", "ac", "ba", "ca"})
-	st.Copysets = map[atoll.CopysetID]Copyset{1: {Nodes: []atoll.NodeID{'a'}}, 2: {Nodes: []atoll.NodeID{'a', 'b', 'c'}}}
+	st.Copysets = map[atoll.CopysetID]Copyset{1: {ID: 1, Nodes: []atoll.NodeID{'a'}}, 2: {ID: 2, Nodes: []atoll.NodeID{'a', 'b', 'c'}}}
 	for set, moves := range map[atoll.CopysetID]bool{1: false, 2: true} {
 		h := &Head{Unsealed: []Unsealed{{Seg: atoll.SegmentID{Copyset: set}}}}
 		if to := st.Links().Better(a, 0, h.ReadQuorums(st)); (to != nil) != moves {
