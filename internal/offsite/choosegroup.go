@@ -199,8 +199,9 @@ func (p *Plan) reportUnknown(best *group, groups []*group, known int, deleted []
 // not take all others back with it. The fuller of the last two is then the best.
 func bestGroup(groups []*group, sources []string) (best *group) {
 	for _, g := range groups {
+		outgrown := best != nil && best.intact > g.intact // Media have joined the rule since.
 		switch {
-		case g.complete() || g.restoresAll(sources):
+		case g.complete() && !outgrown, g.restoresAll(sources):
 			return g
 		case g.Size == 0:
 		case best == nil:

@@ -95,3 +95,12 @@ func TestPlansNeverMixGroups(t *testing.T) {
 		t.Errorf("only %d plans were without omissions", checked)
 	}
 }
+
+// One damaged copy does not take a restore back to a smaller group from before the rule grew.
+func TestRuleThatHasGrown(t *testing.T) {
+	for groups, want := range map[string]string{"1:a 2:abC": "a@2 b@2", "1:ab 2:aBc": "a@1 b@1"} {
+		if p, err := withDeleted(groups, nil).All(); err != nil || labels(p.Copies) != want {
+			t.Errorf("%s: %q, %v; want %q", groups, labels(p.Copies), err, want)
+		}
+	}
+}
