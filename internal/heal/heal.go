@@ -166,6 +166,9 @@ func (h *Healer) start(ctx context.Context, wanted map[atoll.NodeID]bool) {
 
 // incoming lists the copysets that a node is to join, the most endangered first.
 func incoming(st *catalog.State, id atoll.NodeID) []catalog.Copyset {
+	if st.Restored != nil { // The backup's moves may have ended long ago. Reconciliation drops them.
+		return nil
+	}
 	var out []catalog.Copyset
 	for _, set := range st.Copysets {
 		if _, is := set.Incoming(id); is {
