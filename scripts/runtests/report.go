@@ -19,6 +19,8 @@ const (
 	maxListed = 10
 	// slowest is how many of the slowest tests are named.
 	slowest = 25
+	// maxMessages is how many of a failed test's messages the summary repeats.
+	maxMessages = 4
 
 	module = "github.com/atollstore/atoll"
 )
@@ -111,7 +113,7 @@ func (t *tally) endTest(e event) {
 		}
 		t.passed = append(t.passed, e)
 	case "fail":
-		t.failed = append(t.failed, e.name())
+		t.failed = append(t.failed, e.name()+lastMessages(output))
 		t.noteRepeat(e)
 		fmt.Fprintf(t.out, "%s", output)
 	case "skip":
@@ -126,6 +128,15 @@ func (t *tally) endTest(e event) {
 			t.skipped[reason] = append(t.skipped[reason], e.name())
 		}
 	}
+}
+
+// lastMessages returns the first line of a test's last messages, without its servers' logs around them.
+func lastMessages(output []byte) (text string) {
+	all := logLine.FindAll(output, -1)
+	for _, line := range all[max(0, len(all)-maxMessages):] {
+		text += fmt.Sprintf("\n  %.500s", strings.TrimSpace(string(line)))
+	}
+	return text
 }
 
 // endPackage also prints the output of tests that a panic or a timeout has cut short.

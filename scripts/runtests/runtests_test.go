@@ -22,7 +22,7 @@ func TestReport(t *testing.T) {
 		{"missing program", logged("no fio") + skip, false, true, "no fio\n  p TestB\n1 passed, 0 failed, 1 skipped"},
 		{"missing program in CI", logged("no fio") + skip, true, false, "no fio\n1 passed, 1 failed, 0 skipped"},
 		{"tier in CI", logged("tier: long") + skip, true, true, "1 passed, 0 failed, 1 skipped"},
-		{"failure", logged("wrong") + `{"Action":"fail","Package":"p","Test":"TestB"}`, false, false, "wrong"},
+		{"failure", logged("wrong") + `{"Action":"fail","Package":"p","Test":"TestB"}`, false, false, "FAILED p TestB\n  b_test.go:1: wrong\n"},
 		{"timeout", logged("hung") + `{"Action":"fail","Package":"p"}`, false, false, "hung"},
 	} {
 		var out strings.Builder
