@@ -3,6 +3,8 @@ package catalog
 import (
 	"context"
 	"fmt"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 const keyGeneration = statePrefix + "generation"
@@ -20,6 +22,29 @@ func Generation(ctx context.Context, store KV) (generation int64, err error) {
 		return 0, fmt.Errorf("read the catalog's generation: %w", err)
 	}
 	return generation, nil
+}
+
+var errRestored = fmt.Errorf("the metadata was restored from a backup: %w", atoll.ErrFenced)
+
+// decodeHeadIn decodes a head and the generation that was read with it.
+func decodeHeadIn(head, generation KeyValue) (Head, error) {
+	h, err := decodeHead(head)
+	if err == nil && generation.Mod != 0 {
+		err = decode(generation, &h.Generation)
+	}
+	return h, err
+}
+
+// Continues returns nil if h was written by the primary that acquired ours, and else ErrFenced. A head in a
+// restored catalog never counts: it can have that primary's epoch and lack its later segments.
+func (h Head) Continues(ours Head) error {
+	if h.Generation != ours.Generation {
+		return errRestored
+	}
+	if h.Epoch != ours.Epoch {
+		return fmt.Errorf("the current epoch is %v, ours is %v: %w", h.Epoch, ours.Epoch, atoll.ErrFenced)
+	}
+	return nil
 }
 
 // Precedes reports whether the backup was taken before a revision of a generation. Revisions

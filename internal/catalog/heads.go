@@ -13,11 +13,11 @@ import (
 func (c *Catalog) Head(ctx context.Context, id atoll.MediumID) (Head, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	got, err := c.read(ctx, headKey(id))
+	got, err := c.read(ctx, headKey(id), keyGeneration)
 	if err != nil {
 		return Head{}, fmt.Errorf("read head of medium %v: %w", id, err)
 	}
-	h, err := decodeHead(got[0])
+	h, err := decodeHeadIn(got[0], got[1])
 	if err != nil {
 		return Head{}, fmt.Errorf("read head of medium %v: %w", id, err)
 	}
@@ -83,11 +83,11 @@ func (c *Catalog) acquire(ctx context.Context, id atoll.MediumID, s *Session, id
 // tryAcquire takes ownership if nothing changes between looking and taking;
 // false if something did.
 func (c *Catalog) tryAcquire(ctx context.Context, id atoll.MediumID, s *Session, idle bool, states []MediumState) (Head, bool, error) {
-	got, err := c.read(ctx, headKey(id), recordKey(id))
+	got, err := c.read(ctx, headKey(id), recordKey(id), keyGeneration)
 	if err != nil {
 		return Head{}, false, err
 	}
-	h, err := decodeHead(got[0])
+	h, err := decodeHeadIn(got[0], got[2])
 	if err != nil {
 		return Head{}, false, err
 	}
@@ -168,6 +168,9 @@ func (c *Catalog) SwapHead(ctx context.Context, h Head, into ...atoll.CopysetID)
 	}
 	if h.Rev == 0 {
 		return Head{}, fmt.Errorf("change head of medium %v that was never read: %w", h.Medium, atoll.ErrInvalid)
+	}
+	if c.State().Generation > h.Generation { // Revisions begin again, so h.Rev could match by chance.
+		return Head{}, fmt.Errorf("change head of medium %v: %w", h.Medium, errRestored)
 	}
 	if !h.Process.IsZero() {
 		t.If = append(t.If, Cmp{Key: processKey(h.Process), Kind: IfExists})

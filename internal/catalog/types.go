@@ -490,4 +490,7 @@ type Head struct {
 	// Abandoned replaces the entries of Dropped when failed attempts to write have left many. It is in ascending order.
 	Abandoned []OrdinalRange `json:"abandoned,omitempty"`
 	Rev       int64          `json:"-"`
+	// Generation is that of the catalog to which Epoch and Rev belong. Only Catalog.Head and the methods
+	// that acquire a medium set it.
+	Generation int64 `json:"-"`
 }

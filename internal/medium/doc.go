@@ -46,7 +46,7 @@
 //	    whether the lease holds, nothing is acknowledged or read. An owner goes on when
 //	    the same lease is renewed, or when it entered its next session in the head
 //	    under its own epoch: then nobody has acquired the medium in between, for that
-//	    raises the epoch.
+//	    raises the epoch. A restore of the catalog ends every epoch.
 //	M8  A block's place in an index never changes: compaction copies blocks and
 //	    leaves a remap for each segment whose blocks it moved. A block moves any
 //	    number of times, its remap always names where it is now. Own records in a

@@ -35,12 +35,24 @@ func newOwner(c *catalog.Catalog, h catalog.Head, lose func(error)) *owner {
 	return o
 }
 
-// enter has changes made as another process of this machine, whose session follows the
-// one under which the head was acquired.
-func (o *owner) enter(process atoll.UUID) {
+// enter writes into the head another process of this machine, whose session follows the one under
+// which the head was acquired. It reads the head first, because that session may be a restored catalog's.
+func (o *owner) enter(ctx context.Context, process atoll.UUID) error {
+	ours := o.head()
+	stored, err := o.catalog.Head(ctx, ours.Medium)
+	if errors.Is(err, atoll.ErrNotExist) {
+		return fmt.Errorf("medium %v was deleted: %w", ours.Medium, atoll.ErrFenced)
+	}
+	if err != nil {
+		return err
+	}
+	if err := stored.Continues(ours); err != nil {
+		return fmt.Errorf("change head of medium %v: %w", ours.Medium, err)
+	}
 	o.mu.Lock()
-	defer o.mu.Unlock()
 	o.mu.process = process
+	o.mu.Unlock()
+	return o.change(ctx, func(h catalog.Head) (catalog.Head, error) { return h, nil })
 }
 
 // as makes a head that is to be written that of the present process.
@@ -139,8 +151,8 @@ func (o *owner) leave(ctx context.Context, heir atoll.UUID, clean bool) error {
 		case herr != nil: // to be asked again
 		case now.Process == heir:
 			return nil // which may have opened it already
-		case now.Epoch != old.Epoch:
-			return fmt.Errorf("hand over medium %v: the current epoch is %v, ours is %v: %w", old.Medium, now.Epoch, old.Epoch, atoll.ErrFenced)
+		case now.Continues(old) != nil:
+			return fmt.Errorf("hand over medium %v: %w", old.Medium, now.Continues(old))
 		case errors.Is(err, atoll.ErrFenced):
 			if _, err := o.catalog.SwapHead(ctx, headLeft(now, atoll.UUID{}, clean)); err != nil {
 				return fmt.Errorf("give medium %v up: %w", old.Medium, err)
@@ -191,11 +203,12 @@ func (o *owner) settle(ctx context.Context, want catalog.Head, cause error) (don
 		}
 		return false, nil
 	}
-	if got.Epoch == want.Epoch {
+	err = got.Continues(want)
+	if err == nil {
 		o.put(got)
 		return sameHead(got, want), nil
 	}
-	err = fmt.Errorf("change head of medium %v: the current epoch is %v, ours is %v: %w", want.Medium, got.Epoch, want.Epoch, atoll.ErrFenced)
+	err = fmt.Errorf("change head of medium %v: %w", want.Medium, err)
 	o.lose(err)
 	return false, err
 }

@@ -99,8 +99,7 @@ func (m *Medium) follow(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		m.own.enter(next.ID())
-		err = m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return h, nil })
+		err = m.own.enter(ctx, next.ID())
 		if err == nil {
 			// From here on nobody else can have it, so what the record says stands.
 			var rec catalog.Medium
