@@ -136,9 +136,15 @@ func (c *Catalog) PutFoundMedium(ctx context.Context, m Medium) (Medium, error) 
 
 func (c *Catalog) putFoundMedium(ctx context.Context, m Medium) (Medium, error) {
 	old, err := c.Medium(ctx, m.ID)
+	if err == nil && old.State == MediumTrashed && m.State == MediumLive { // It has left the trash since the backup.
+		old, err = c.RestoreMedium(ctx, m.ID, m.Name, true)
+		if err != nil {
+			return Medium{}, err
+		}
+	}
 	if err == nil {
-		old.Name, old.Owner, old.Size, old.Policy, old.Props = m.Name, m.Owner, m.Size, m.Policy, m.Props
-		if old.State != MediumLive {
+		old.Owner, old.Size, old.Policy, old.Props = m.Owner, m.Size, m.Policy, m.Props
+		if old.State == MediumLive {
 			old.Name = m.Name
 		}
 		return c.UpdateMedium(ctx, old)
