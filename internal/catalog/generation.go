@@ -26,6 +26,40 @@ func Generation(ctx context.Context, store KV) (generation int64, err error) {
 
 var errRestored = fmt.Errorf("the metadata was restored from a backup: %w", atoll.ErrFenced)
 
+// Reconciled fails with ErrUnavailable while records and heads are still those of a backup.
+func (s *State) Reconciled() error {
+	if s.Restored != nil {
+		return fmt.Errorf("the metadata was restored from a backup and is being reconciled with the nodes: %w", atoll.ErrUnavailable)
+	}
+	return nil
+}
+
+// awaitGeneration loads the state again until it has the stored generation. A watch that resumes in a
+// restored catalog misses all that came before its revision.
+func (c *Catalog) awaitGeneration(ctx context.Context, stored KeyValue) error {
+	if stored.Mod == 0 {
+		return nil
+	}
+	var generation int64
+	if err := decode(stored, &generation); err != nil {
+		return err
+	}
+	for {
+		changed := c.Changed()
+		if c.State().Generation >= generation {
+			return nil
+		}
+		if stop := c.unfollow.Load(); stop != nil {
+			(*stop)()
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fmt.Errorf("load the restored catalog: %w: %w", ctx.Err(), atoll.ErrTimeout)
+		}
+	}
+}
+
 // decodeHeadIn decodes a head and the generation that was read with it.
 func decodeHeadIn(head, generation KeyValue) (Head, error) {
 	h, err := decodeHead(head)

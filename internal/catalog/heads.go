@@ -66,8 +66,8 @@ func (c *Catalog) acquire(ctx context.Context, id atoll.MediumID, s *Session, id
 	ctx, done := bound(ctx)
 	defer done()
 	for range maxRaces {
-		if c.State().Restored != nil {
-			return Head{}, fmt.Errorf("acquire medium %v: the metadata was restored from a backup and is being reconciled with the nodes: %w", id, atoll.ErrUnavailable)
+		if err := c.State().Reconciled(); err != nil {
+			return Head{}, fmt.Errorf("acquire medium %v: %w", id, err)
 		}
 		h, ok, err := c.tryAcquire(ctx, id, s, idle, states)
 		if err != nil {

@@ -81,10 +81,13 @@ func (c *Catalog) openSession(ctx context.Context, p Process) (*Session, error) 
 	res, ok, err := c.commit(ctx, w, Txn{
 		If:   []Cmp{{Key: processKey(p.ID)}},
 		Then: []Op{{Key: processKey(p.ID), Value: encode(w, p), Lease: s.lease}},
-		Read: []string{processKey(p.ID)},
+		Read: []string{processKey(p.ID), keyGeneration},
 	})
 	if err == nil && !ok {
 		err = fmt.Errorf("the id is in use: %w", atoll.ErrBusy)
+	}
+	if err == nil {
+		err = c.awaitGeneration(ctx, res.Got[1])
 	}
 	if err != nil {
 		_ = c.kv.Revoke(ctx, s.lease) // it ends by itself otherwise

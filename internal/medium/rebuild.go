@@ -18,7 +18,7 @@ import (
 // noted returns what a note repeats beside a head.
 func (m *Medium) noted(h catalog.Head) *noted {
 	rec := m.Info()
-	n := &noted{Medium: rec, Rev: rec.Rev, Generation: m.opts.Catalog.State().Generation, Salts: saltsOf(h)}
+	n := &noted{Medium: rec, Rev: rec.Rev, Generation: h.Generation, Salts: saltsOf(h)}
 	sets := m.opts.Catalog.State().Copysets
 	for _, u := range h.Unsealed {
 		set, is := sets[u.Seg.Copyset]

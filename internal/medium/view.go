@@ -66,8 +66,11 @@ type View struct {
 func OpenView(ctx context.Context, opts Options, id atoll.MediumID, spec VersionSpec) (*View, error) {
 	opts = opts.withDefaults()
 	v := &View{opts: opts, from: newForeign(opts, id)}
-	var err error
-	if v.rec, err = opts.Catalog.Medium(ctx, id); err == nil {
+	err := opts.Catalog.State().Reconciled() // The backup's head leads to older versions.
+	if err == nil {
+		v.rec, err = opts.Catalog.Medium(ctx, id)
+	}
+	if err == nil {
 		var key *crypt.MediumKey
 		key, err = opts.unwrap(v.rec)
 		v.from.key.Store(key)

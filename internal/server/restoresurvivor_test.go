@@ -2,9 +2,11 @@ package server
 
 import (
 	"bytes"
+	"errors"
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -15,7 +17,7 @@ import (
 func TestPrimaryOutlivesRestore(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
-	const size = 12
+	const size = 6
 	cfg, ctx := hostConfig(t, "a", "--roles", "controller,gateway"), t.Context()
 	lost := start(t, cfg, Options{})
 	survivor := start(t, hostConfig(t, "b", "--roles", "node,gateway", "--join", cfg.Listen, "--token", token(t, lost, 0)), Options{})
@@ -30,6 +32,9 @@ func TestPrimaryOutlivesRestore(t *testing.T) {
 	var backup bytes.Buffer
 	clienttest.NoError(t, survivor.control.BackupCluster(ctx, &backup))
 	noise(t, old, size, 1)
+	_, err = survivor.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk"}})
+	clienttest.NoError(t, err)
+	noise(t, old, size, 2)
 	clienttest.NoError(t, old.Flush(ctx))
 
 	_ = lost.Stop()
@@ -40,9 +45,19 @@ func TestPrimaryOutlivesRestore(t *testing.T) {
 	eventually(t, "rejoined", func() bool { return restored.control.ActiveNodes() == 3 })
 	_ = handle.Volume().Checkpoint(ctx) // With the backup's head, this would use a segment's ordinal again.
 
+	eventually(t, "the version opens", func() bool {
+		version, _, err := openExport(ctx, survivor, "disk@last")
+		if errors.Is(err, atoll.ErrUnavailable) {
+			return false
+		}
+		clienttest.NoError(t, err)
+		defer export.Release(version)
+		same(t, version, size, 1)
+		return true
+	})
 	eventually(t, "reconciled", func() bool { return restored.cat.State().Restored == nil })
 	next := open(t, restored, "disk")
-	same(t, next, size, 1)
+	same(t, next, size, 2)
 	if old.Read(ctx, make([]byte, 4096), 0) == nil {
 		t.Error("the old primary still serves reads")
 	}

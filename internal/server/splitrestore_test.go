@@ -99,12 +99,12 @@ func TestRestoreBackupFromBeforeSplits(t *testing.T) {
 	}
 	second := start(t, again, Options{})
 	defer mustStop(t, second)
-	eventually(t, "compared with the nodes", func() bool { return second.cat.State().Restored == nil })
+	eventually(t, "compared with the nodes", func() bool { return nodes.cat.State().Generation > 0 && nodes.cat.State().Restored == nil })
 	for name := range volumes {
-		dev := open(t, second, name)
+		dev := open(t, nodes, name)
 		same(t, dev, size, 1)
 		export.Release(dev)
-		r, err := second.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
+		r, err := nodes.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
 		if err != nil || len(r.Problems) > 0 {
 			t.Errorf("%s: %v %v", name, r, err)
 		}
