@@ -23,6 +23,9 @@ const closeTimeout = 30 * time.Second
 // greetTimeout is how long a server may take to greet a new connection.
 const greetTimeout = 10 * time.Second
 
+// mirrorTries is how often Open tries, because a mirror removes its version as soon as the next has arrived.
+const mirrorTries = 5
+
 // Volume gives the bytes of an open volume or version. Any number may have it
 // open at once.
 //
@@ -73,6 +76,9 @@ func (c *Client) Open(ctx context.Context, name string) (*Volume, error) {
 		return nil, fmt.Errorf(`open volume %s: it is a copy in a remote; use "atoll remote restore" or an NBD client: %w`, name, ErrInvalid)
 	}
 	l, err := c.connect(ctx, name)
+	for try := 1; try < mirrorTries && errors.Is(err, ErrNotExist) && l.export != name; try++ {
+		l, err = c.connect(ctx, name)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("open volume %s: %w", name, err)
 	}
@@ -81,13 +87,14 @@ func (c *Client) Open(ctx context.Context, name string) (*Volume, error) {
 	return v, nil
 }
 
-// connect finds the server that has a volume and connects to it.
+// connect finds the server that has a volume and connects to it. After an error, the link
+// holds only the export that was tried.
 func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 	base, _, version := strings.Cut(name, "@")
 	request := &atollv1.GetVolumeRequest{Name: base, Open: !version}
 	resp, err := c.api.Volumes.GetVolume(ctx, request)
 	if err != nil {
-		return l, err
+		return link{export: name}, err
 	}
 	if n := resp.MirrorVersion; n != 0 && !version {
 		name = fmt.Sprint(base, "@", n)
@@ -117,7 +124,7 @@ func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 			break
 		}
 	}
-	return link{}, err
+	return link{export: name}, err
 }
 
 // Name returns the name that the volume was opened by.

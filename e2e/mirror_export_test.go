@@ -3,10 +3,12 @@ package e2e_test
 import (
 	"testing"
 
+	"github.com/atollstore/atoll"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// An export at a follower succeeds although a sync removes the version that it has just looked up.
+// An export at a follower, and the Go client's Open, succeed although a sync removes the version that they have
+// just looked up.
 func TestExportDuringMirrorSync(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
@@ -15,12 +17,25 @@ func TestExportDuringMirrorSync(t *testing.T) {
 	west.addRemote(east)
 	west.atoll("mirror", "create", "shop", "east", "disk", "--interval", "1h")
 	west.atoll("mirror", "sync", "shop")
+	c, err := atoll.Dial(t.Context(), atoll.Options{Server: west.socket()})
+	must(t, err)
+	defer c.Close()
 	for round := range 25 {
 		east.writeVolume("disk", 0, []byte{byte(round)})
-		synced := make(chan result)
+		synced := make(chan result, 1)
 		go func() { synced <- west.try("mirror", "sync", "shop") }()
-		export := west.try("volume", "export", "disk", "-")
-		if sync := <-synced; export.code != 0 || sync.code != 0 {
+		exported := make(chan result, 1)
+		go func() { exported <- west.try("volume", "export", "disk", "-") }()
+		for len(synced) == 0 && !t.Failed() {
+			v, err := c.Open(t.Context(), "disk")
+			if err == nil {
+				err = v.Close()
+			}
+			if err != nil {
+				t.Errorf("round %d: %v", round, err)
+			}
+		}
+		if sync, export := <-synced, <-exported; export.code != 0 || sync.code != 0 {
 			t.Fatalf("round %d: %s%s", round, export.err, sync.err)
 		}
 	}
