@@ -457,7 +457,7 @@ func eventually(t *testing.T, what string, ok func() bool) time.Duration {
 			t.Fatalf("not within %v: %s", patience, what)
 		}
 		// Most conditions run a command, so a long wait would keep a processor busy.
-		time.Sleep(min(50*time.Millisecond+time.Since(begin)/10, 250*time.Millisecond))
+		time.Sleep(min(50*time.Millisecond+time.Since(begin)/10, time.Second))
 	}
 	return time.Since(begin)
 }

@@ -113,9 +113,14 @@ func (w *recordWriter) id(n int64) int { return w.first + int(n)*upgradeServers 
 func recordValue(id int) []byte { return bytes.Repeat(fmt.Appendf(nil, "%15d\n", id), blockSize/16) }
 
 // run writes until ctx ends, and retries after errors. After each record it reads back
-// an earlier one.
-func (w *recordWriter) run(ctx context.Context, t *testing.T) {
+// an earlier one. It writes at a tenth of its rate unless fast is set.
+func (w *recordWriter) run(ctx context.Context, t *testing.T, fast *atomic.Bool) {
+	var last time.Time
 	for tick := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-tick {
+		if !fast.Load() && time.Since(last) < 500*time.Millisecond {
+			continue
+		}
+		last = time.Now()
 		n := w.acked.Load()
 		err := w.store.put(ctx, w.id(n), recordValue(w.id(n)))
 		if err == nil {
@@ -141,6 +146,16 @@ type upgrade struct {
 	redis   []string          // redis holds each server's Redis address.
 	writers [][]*recordWriter // writers is indexed by server, then by kind.
 	backups int
+	fast    atomic.Bool
+}
+
+// underLoad runs a step that requests can race with, while the writers are at their full rate. At that rate
+// they would keep a processor busy through all the waits of the test.
+func (u *upgrade) underLoad(step func()) {
+	u.t.Helper()
+	u.fast.Store(true)
+	defer u.fast.Store(false)
+	step()
 }
 
 // dial uses the server's socket, so that the client never continues at another server.
@@ -202,7 +217,7 @@ func (u *upgrade) progress() {
 	goals := map[*recordWriter]int64{}
 	u.each(func(w *recordWriter) { goals[w] = w.acked.Load() + 3 })
 	for w, goal := range goals {
-		eventually(u.t, w.name+" makes progress", func() bool { return w.acked.Load() >= goal })
+		u.underLoad(func() { eventually(u.t, w.name+" makes progress", func() bool { return w.acked.Load() >= goal }) })
 	}
 }
 
@@ -212,7 +227,8 @@ func (u *upgrade) serveFrom(primary int) {
 	s, asked := u.all[primary], u.all[(primary+1)%upgradeServers]
 	for _, name := range []string{upgradeVolume, upgradeFiles, upgradeDatabase} {
 		eventually(u.t, name+" is handed over", func() bool {
-			r := asked.try("move", name, "--to", s.api())
+			var r result
+			u.underLoad(func() { r = asked.try("move", name, "--to", s.api()) })
 			if r.code != 0 && r.code != 6 && r.code != 7 { // Busy and unavailable may be retried.
 				u.t.Fatalf("move %s: exit code %d: %s", name, r.code, r.err)
 			}
@@ -323,7 +339,7 @@ func (s *server) finalize() {
 func (u *upgrade) restart(server int, program string) {
 	u.t.Helper()
 	s := u.all[server]
-	s.stop()
+	u.underLoad(s.stop)
 	s.program = program
 	s.start()
 	u.healthy(s, upgradeServers)
@@ -348,7 +364,7 @@ func (u *upgrade) checkMedia() {
 // goBackAndForth takes an upgraded cluster back to the released program, and upgrades it again.
 func (u *upgrade) goBackAndForth(released string) {
 	u.restart(0, released)
-	u.all[0].stop() // The server's record must not speak of the release that it has left.
+	u.underLoad(u.all[0].stop) // The server's record must not speak of the release that it has left.
 	eventually(u.t, "finalize names the stopped server", func() bool {
 		r := u.all[1].try("cluster", "finalize")
 		if r.code == 0 {
@@ -362,7 +378,7 @@ func (u *upgrade) goBackAndForth(released string) {
 	u.restart(2, released)
 	u.progress()
 	u.checkMedia()
-	u.all[0].stop()
+	u.underLoad(u.all[0].stop)
 	u.all[0].program = atollPath
 	u.all[0].start()
 	if released == releasedProgram(u.t) { // A primary of 0.1.0 does not clear the medium-incomplete that a newer one has left.
@@ -407,7 +423,7 @@ func testRollingUpgrade(t *testing.T, released string, hasRules bool) {
 			}
 		})
 	}()
-	u.each(func(w *recordWriter) { load.Go(func() { w.run(ctx, t) }) })
+	u.each(func(w *recordWriter) { load.Go(func() { w.run(ctx, t, &u.fast) }) })
 
 	u.serveFrom(0)
 	before, store := routes(t, u.all[0]), tempDir(t)

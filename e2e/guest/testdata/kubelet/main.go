@@ -44,8 +44,9 @@ func expect(ok bool, format string, args ...any) {
 	}
 }
 
+// eventually polls slowly, because the guest has one emulated processor.
 func eventually(what string, done func() bool) {
-	for end := time.Now().Add(patience); !done(); <-time.After(100 * time.Millisecond) {
+	for end := time.Now().Add(patience); !done(); <-time.After(time.Second) {
 		expect(time.Now().Before(end), "not within %v: %s", patience, what)
 	}
 }
