@@ -61,28 +61,32 @@ all() {
 # known_bugs runs the simulation with known protocol bugs switched on; it must find each.
 known_bugs() { run '-timeout 40m -tags atollbugs' -run TestKnownBugs ./internal/sim; }
 
-# in_lanes reads lines of a package and its tests, and runs the given number of lines at a time.
+# in_lanes reads lines of a package and its tests, and runs the given number of lines at a time. It uses no
+# cached result, since "go test" does not see that the program under test has changed.
 in_lanes() {
-  local package tests
+  local package tests priority
   while read -r package tests; do
     while [ "$(jobs -pr | wc -l)" -ge "$1" ]; do wait -n || true; done
-    run '-timeout 40m' -parallel 4 -run "^(${tests// /|})\$" "$package" &
+    # An emulated guest with a small share of a core spends it on its timers, and takes ten times as long.
+    if [ "$package" = ./e2e/guest ] && [ "$EUID" -eq 0 ]; then priority=-10; else priority=0; fi
+    go="nice -n $priority $go" run '-timeout 40m' -count=1 -parallel 4 -run "^(${tests// /|})\$" "$package" &
   done
   wait
 }
 
-# extended runs the other packages beside e2e, which takes longest. The tests with hosts in namespaces
-# then have the machine to themselves. The simulation's clock is virtual, so it gets what they leave idle.
+# extended runs the other packages beside e2e, which takes longest; the guests come first, while e2e runs
+# its serial tests. The tests with hosts in namespaces then have the machine to themselves.
+# The simulation's clock is virtual, so it gets what they leave idle.
 extended() {
-  local alone='^./e2e/(chaos|rig)$' list=$work/extended
+  local first='^./e2e(/guest)?$' alone='^./e2e/(chaos|rig)$' list=$work/extended
   "$work/runtests" extended | awk -v only=" ${packages[*]} " 'only == "  " || index(only, " " $1 " ")' >"$list"
   if grep -q '^./e2e' "$list"; then # These tests would each link the program.
     $go build -ldflags=-w -o "$work/atoll" ./cmd/atoll
     export ATOLL_BINARY=${ATOLL_BINARY:-$work/atoll} CHAOS_PROGRAM=${CHAOS_PROGRAM:-$work/atoll}
   fi
   {
-    awk '$1 == "./e2e"' "$list"
-    awk -v alone="$alone" '$1 != "./e2e" && $1 !~ alone' "$list" | sort -r
+    awk -v first="$first" '$1 ~ first' "$list"
+    awk -v first="$first" -v alone="$alone" '$1 !~ first && $1 !~ alone' "$list" | sort -r
   } | in_lanes 3
   if [ ${#packages[@]} -eq 0 ]; then go="chrt --idle 0 $go" known_bugs & fi
   awk -v alone="$alone" '$1 ~ alone' "$list" | in_lanes 1
