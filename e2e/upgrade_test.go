@@ -341,7 +341,7 @@ func (u *upgrade) restart(server int, program string) {
 	s := u.all[server]
 	u.underLoad(s.stop)
 	s.program = program
-	s.start()
+	u.underLoad(s.start)
 	u.healthy(s, upgradeServers)
 }
 
@@ -372,7 +372,7 @@ func (u *upgrade) goBackAndForth(released string) {
 		}
 		return regexp.MustCompile(`host1\s+\([^)]*not\s+running\)`).MatchString(r.err)
 	})
-	u.all[0].start()
+	u.underLoad(u.all[0].start)
 	u.healthy(u.all[0], upgradeServers)
 	u.restart(1, released)
 	u.restart(2, released)
@@ -380,7 +380,7 @@ func (u *upgrade) goBackAndForth(released string) {
 	u.checkMedia()
 	u.underLoad(u.all[0].stop)
 	u.all[0].program = atollPath
-	u.all[0].start()
+	u.underLoad(u.all[0].start)
 	if released == releasedProgram(u.t) { // A primary of 0.1.0 does not clear the medium-incomplete that a newer one has left.
 		u.awaitUp(u.all[1], upgradeServers)
 		u.progress()
@@ -443,7 +443,7 @@ func testRollingUpgrade(t *testing.T, released string, hasRules bool) {
 		u.advises(tooNew(), "all servers are upgraded")
 	}
 	u.goBackAndForth(released)
-	u.all[0].finalize()
+	u.underLoad(u.all[0].finalize)
 	if r := u.addRule(store); r.code != 0 {
 		t.Fatalf("a rule after the upgrade: %s", r.err)
 	}
