@@ -65,7 +65,7 @@ func (c *Catalog) Backup(ctx context.Context) (*Backup, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the catalog: %w", err)
 	}
-	return &Backup{Cluster: c.State().Cluster.ID, Taken: now(), Rev: rev, Keys: backupKeys(kvs)}, nil
+	return BackupOf(kvs, rev)
 }
 
 // BackupOf makes a backup without the CA of all keys that a store had at revision rev. It

@@ -118,8 +118,8 @@ func (c *Catalog) PutFoundHead(ctx context.Context, h Head) error {
 }
 
 // PutFoundMedium records a medium that the backup does not know, or knows as it was
-// before. If its name is another's by now it gets one beside it. A clone's pin on its
-// parent is made anew.
+// before. If its name is another's by now it gets one beside it, or "found-ID" if there
+// can be none. A clone's pin on its parent is made anew.
 func (c *Catalog) PutFoundMedium(ctx context.Context, m Medium) (Medium, error) {
 	name := m.Name
 	for n := 1; n <= maxRaces; n++ {
@@ -127,6 +127,10 @@ func (c *Catalog) PutFoundMedium(ctx context.Context, m Medium) (Medium, error) 
 			m.Name = fmt.Sprintf("%s-found-%d", name, n-1)
 		}
 		got, err := c.putFoundMedium(ctx, m)
+		if errors.Is(err, atoll.ErrInvalid) { // A medium has the name of its directory, or the suffix does not fit.
+			m.Name = "found-" + m.ID.String()
+			return c.putFoundMedium(ctx, m)
+		}
 		if err == nil || !errors.Is(err, atoll.ErrExist) {
 			return got, err
 		}

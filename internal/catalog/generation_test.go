@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -86,7 +87,7 @@ func TestLateSurvivorOfARestore(t *testing.T) {
 
 // A medium was in the trash at the time of the backup, and was restored and written afterwards.
 func TestFoundMediumLeavesTheTrash(t *testing.T) {
-	for logged, want := range map[string]string{"v": "v", "new/name": "new/name", "taken": "taken-found-1"} {
+	for logged, want := range map[string]string{"v": "v", "new/name": "new/name", "taken": "taken-found-1", "taken/v": "found-ID"} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, lost := t.Context(), kv.NewMemory(kv.MemoryOptions{})
 			defer lost.Close()
@@ -100,14 +101,40 @@ func TestFoundMediumLeavesTheTrash(t *testing.T) {
 			c := openCatalog(t, restored.Client("a"))
 			defer c.Close()
 
+			_, err := c.PurgeMedium(ctx, m.ID)
+			wantErr(t, err, atoll.ErrUnavailable)
 			m.Name = logged
-			must(c.PutFoundMedium(ctx, m))(t)
-			got := must(c.MediumByName(ctx, want))(t)
+			for range 2 { // Reconciliation makes a second pass for the names.
+				must(c.PutFoundMedium(ctx, m))(t)
+			}
+			got := must(c.MediumByName(ctx, strings.Replace(want, "ID", m.ID.String(), 1)))(t)
 			if got.ID != m.ID || got.State != MediumLive {
 				t.Errorf("%s is %+v", want, got)
 			}
-			_, err := c.PurgeMedium(ctx, m.ID)
-			wantErr(t, err, atoll.ErrNotExist)
+			if notes := must(c.TrashNotes(ctx))(t); len(notes) != 0 {
+				t.Errorf("the trash has %v", notes)
+			}
 		})
 	}
+}
+
+// A backup of a catalog that was never reconciled is as old as the backup that it came from.
+func TestBackupBeforeReconciliation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := kv.NewMemory(kv.MemoryOptions{})
+		defer store.Close()
+		lost := openCatalog(t, store.Client("a"))
+		defer lost.Close()
+		c := lost
+		for range 2 {
+			restored := restoredStore(t, c)
+			defer restored.Close()
+			c = openCatalog(t, restored.Client("a"))
+			defer c.Close()
+		}
+		later := must(lost.CreateMedium(t.Context(), volume("v")))(t)
+		if r := c.State().Restored; !r.Precedes(lost.State().Generation, later.Rev) {
+			t.Errorf("%+v claims to include revision %d of the lost catalog", r, later.Rev)
+		}
+	})
 }

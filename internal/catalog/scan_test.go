@@ -46,6 +46,8 @@ func hookedCatalog(t *testing.T) (*kv.Memory, *hooked, *Catalog) {
 // the pages and the history is compacted once.
 func TestBackupIsPaged(t *testing.T) {
 	m, h, c := hookedCatalog(t)
+	must(c.Init(t.Context(), Cluster{}))(t)
+	others := len(must(c.Backup(t.Context()))(t).Keys) // These keys sort before the users'.
 	const users = 3000
 	for i := range users {
 		mustTxn(t, h, Txn{Then: []Op{{Key: userKey(fmt.Sprintf("%04d", i)), Value: encode("", 0)}}})
@@ -80,10 +82,10 @@ func TestBackupIsPaged(t *testing.T) {
 	if held() {
 		t.Error("the history is still held")
 	}
-	if len(b.Keys) != users || pages < 3 {
+	if len(b.Keys) != others+users || pages < 3 {
 		t.Fatalf("%d keys in %d pages", len(b.Keys), pages)
 	}
-	if x, y := b.Keys[0], b.Keys[users-1]; x.Rev != y.Rev || y.Rev != b.Rev {
+	if x, y := b.Keys[others], b.Keys[others+users-1]; x.Rev != y.Rev || y.Rev != b.Rev {
 		t.Errorf("keys that changed together are of revisions %d and %d, the backup of %d", x.Rev, y.Rev, b.Rev)
 	}
 }

@@ -130,6 +130,9 @@ func (c *Catalog) RestoreMedium(ctx context.Context, id atoll.MediumID, name str
 // PurgeMedium has a medium in the trash deleted for good; the controller does
 // the rest. ErrNotExist when it is not there.
 func (c *Catalog) PurgeMedium(ctx context.Context, id atoll.MediumID) (Medium, error) {
+	if err := c.State().Reconciled(); err != nil { // The medium may have left the trash since the backup.
+		return Medium{}, fmt.Errorf("purge medium %v: %w", id, err)
+	}
 	return c.leaveTrash(ctx, id, "purge", func(m *Medium, w string, t *Txn) error {
 		m.State = MediumDetached
 		t.Then = append(t.Then, Op{Key: deleteKey(id), Value: encode(w, nil)})
