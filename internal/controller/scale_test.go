@@ -120,6 +120,8 @@ func runScale(t *testing.T, nodes, media int) scaled {
 	cat, err := catalog.Open(ctx, kv, slog.New(slog.DiscardHandler))
 	must(err)
 	defer cat.Close()
+	_, err = cat.Init(ctx, catalog.Cluster{})
+	must(err)
 	ses, err := cat.OpenSession(ctx, catalog.Process{Host: "a", Level: catalog.Level})
 	must(err)
 	defer ses.Close(ctx)
