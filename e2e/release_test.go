@@ -192,6 +192,7 @@ func TestReleasedData(t *testing.T) {
 			if i > 0 { // "make test" builds only the first release.
 				tiertest.Extended(t)
 			}
+			t.Parallel()
 			testReleasedData(t, programOf(t, commit), i >= firstOfLevel6)
 		})
 	}
