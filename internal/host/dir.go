@@ -305,9 +305,15 @@ func (l *dirLock) note(text string) error {
 func (l *dirLock) Close() error {
 	l.once.Do(func() {
 		l.note("")
-		l.err = l.f.Close()
+		l.err = CloseLocked(l.f)
 	})
 	return l.err
+}
+
+// CloseLocked releases a file's flock and closes it. Closing alone would leave the lock with a child
+// process that has forked and not yet run its program.
+func CloseLocked(f *os.File) error {
+	return errors.Join(unix.Flock(int(f.Fd()), unix.LOCK_UN), f.Close())
 }
 
 // Space returns the file system's size and what this user may still fill.

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // EtcdOptions says how to run the embedded etcd member.
@@ -136,13 +137,13 @@ func StartEtcd(ctx context.Context, opts EtcdOptions) (*EtcdServer, error) {
 	}
 	if opts.PeerGate != nil && opts.PeerAddr != "" {
 		if s.gate, err = openGate(opts); err != nil {
-			s.lock.Close()
+			host.CloseLocked(s.lock)
 			return nil, fmt.Errorf("start etcd member %s: %w", opts.Name, err)
 		}
 	}
 	if s.e, err = embed.StartEtcd(cfg); err != nil {
 		s.closeGate()
-		s.lock.Close()
+		host.CloseLocked(s.lock)
 		return nil, fmt.Errorf("start etcd member %s in %s: %w: %w", opts.Name, opts.Dir, err, atoll.ErrIO)
 	}
 	if err := s.awaitReady(ctx, opts); err != nil {
@@ -150,7 +151,7 @@ func StartEtcd(ctx context.Context, opts EtcdOptions) (*EtcdServer, error) {
 		s.e.Server.HardStop() // Close would wait until the member is ready or has stopped.
 		s.closeGate()
 		s.e.Close()
-		s.lock.Close()
+		host.CloseLocked(s.lock)
 		return nil, fmt.Errorf("start etcd member %s: %w", opts.Name, err)
 	}
 	s.client = v3client.New(s.e.Server)
@@ -272,7 +273,7 @@ func (s *EtcdServer) Close() error {
 	if s.socket != "" {
 		_ = os.Remove(s.socket) // etcd does so itself, normally
 	}
-	if cerr := s.lock.Close(); cerr != nil && err == nil {
+	if cerr := host.CloseLocked(s.lock); cerr != nil && err == nil {
 		err = cerr
 	}
 	if err != nil && !errors.Is(err, context.Canceled) {
@@ -391,7 +392,7 @@ func prepare(opts EtcdOptions) (*os.File, error) {
 	}
 	if opts.many() {
 		if err := os.WriteFile(filepath.Join(opts.Dir, manyFile), nil, 0o600); err != nil {
-			lock.Close()
+			host.CloseLocked(lock)
 			return nil, fmt.Errorf("note that there are other members: %w: %w", err, atoll.ErrIO)
 		}
 	}
