@@ -181,6 +181,11 @@ func newUpgrade(t *testing.T, released string) *upgrade {
 	for range upgradeServers {
 		u.redis = append(u.redis, fmt.Sprintf("127.0.0.1:%d", freePorts(t, 1)))
 		u.join("controller,node,gateway", "--redis", u.redis[len(u.all)])
+		// Up to 0.3.0, a join beside a learner leaves a peer that restarted controllers keep dialing.
+		eventually(t, "the new controller votes", func() bool {
+			r := u.all[0].try("controller", "ls", "-o", "json")
+			return r.code == 0 && !regexp.MustCompile(`"learner":\s*true`).MatchString(r.out)
+		})
 	}
 	first := u.all[0]
 	u.healthy(first, upgradeServers)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -63,8 +64,17 @@ func (e *Etcd) AddMember(ctx context.Context, name, peerAddr string) (map[string
 		return initial, nil
 	}
 	err = settled(ctx, func() error {
+		// etcd would log a second learner before it refuses it. After a restart, every member replays
+		// that entry unchecked, and dials the refused member 20 times a second for as long as it runs.
+		members, err := e.Members(ctx)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(members, func(m Member) bool { return m.Learner }) {
+			return rpctypes.ErrTooManyLearners
+		}
 		c, _, _ := e.client()
-		_, err := c.MemberAddAsLearner(ctx, []string{"https://" + peerAddr})
+		_, err = c.MemberAddAsLearner(ctx, []string{"https://" + peerAddr})
 		if errors.Is(err, rpctypes.ErrMemberNotFound) {
 			// etcd derives the ID from the address and the second, and refuses that of a
 			// removed member. A retry gets another.
