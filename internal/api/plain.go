@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // Plain HTTP beside the calls: files of file systems.
@@ -172,6 +173,17 @@ func (s *switched) Close() error {
 
 // Local reports whether the client was given one server, whose address is on this machine.
 func (c *Client) Local() bool { return len(c.servers) == 1 && c.servers[0].Local() }
+
+// DialThrough has the client connect through another network than the kernel's. Call it before
+// WrapConnections and the first request, and only on a client from NewClient.
+func (c *Client) DialThrough(network host.Net) {
+	c.http.Transport.(*http.Transport).DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
+		if socket := c.servers[0].Socket; socket != "" {
+			addr = "unix:" + socket
+		}
+		return network.Dial(ctx, addr)
+	}
+}
 
 // WrapConnections has the client use what wrap makes of each connection, below TLS. Call it
 // before the first request, and only on a client from NewClient.

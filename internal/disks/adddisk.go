@@ -20,13 +20,7 @@ func (d *Set) Add(ctx context.Context, given string) (atoll.NodeID, error) {
 	if !filepath.IsAbs(given) {
 		return 0, fmt.Errorf("disk %q: want an absolute path on the server's machine: %w", given, atoll.ErrInvalid)
 	}
-	path, err := filepath.EvalSymlinks(filepath.Clean(given))
-	if err == nil {
-		var info os.FileInfo
-		if info, err = os.Stat(path); err == nil && !info.IsDir() {
-			err = errors.New("not a directory")
-		}
-	}
+	path, err := d.dirs.Resolve(given)
 	if err != nil {
 		return 0, api.WithHint(fmt.Errorf("disk %q: %v: %w", given, err, atoll.ErrInvalid), "pass an existing directory, preferably the root of a dedicated disk")
 	}
@@ -36,12 +30,8 @@ func (d *Set) Add(ctx context.Context, given string) (atoll.NodeID, error) {
 			return 0, fmt.Errorf("disk %s is node %d already: %w", path, k.Record.ID, atoll.ErrExist)
 		}
 	}
-	if names, err := os.ReadDir(path); err != nil || len(names) > 0 {
-		// The directory must be empty or hold a node already, so that a typo cannot fill somebody's home
-		// directory.
-		if err := UsedDisk(path); err != nil && !onlyLost(names) {
-			return 0, api.WithHint(fmt.Errorf("disk %s is not empty: %w", path, atoll.ErrInvalid), "create an empty directory on it and pass that")
-		}
+	if d.dirs.Foreign(path) { // A typo must not fill somebody's home directory.
+		return 0, api.WithHint(fmt.Errorf("disk %s is not empty: %w", path, atoll.ErrInvalid), "create an empty directory on it and pass that")
 	}
 	k, err := d.open(ctx, path, true)
 	if err != nil {

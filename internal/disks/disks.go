@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -12,7 +13,6 @@ import (
 	"slices"
 	"sort"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -32,16 +32,14 @@ import (
 // Disk is one storage node of this process.
 type Disk struct {
 	Path   string
-	dir    *host.Dir
-	stamp  diskStamp // stamp was taken from path when the node started.
+	dir    Dir
 	fs     host.FS
 	fault  *host.Fault // fault is set only with Options.Faults.
-	shared bool        // Syncing one file flushes the device's cache for all files.
-	device uint64      // device identifies the disk's file system.
 	id     node.Identity
 	Record catalog.Node
 
-	watchdog *watchdog
+	watchdog  *watchdog
+	unchanged func() error // unchanged fails once Path no longer leads to the node's files.
 
 	// Set.mu guards the fields below.
 	Node *node.Node // Node is nil while it is "dead" in a demo.
@@ -57,6 +55,7 @@ type Set struct {
 	added   []string // These disks were added at run time, before this start.
 	session func() *catalog.Session
 	log     *slog.Logger
+	dirs    Dirs
 	reads   *host.Reads // All disks submit their reads through this queue.
 
 	changing    sync.Mutex // changing is held while a disk is opened or dropped, and guards the next two fields.
@@ -86,6 +85,7 @@ type Options struct {
 	Addr    string // Addr is where other servers reach the nodes.
 	Rack    string
 
+	Dirs       Dirs     // Dirs is nil for the kernel's directories.
 	Paths      []string // Paths lists all directories to serve.
 	Configured []string // Configured lists the Paths that the settings name.
 	DiskLimit  int64    // A node may use this many bytes; 0 means the whole disk.
@@ -101,6 +101,7 @@ type Options struct {
 // New returns a set in which no disk is open.
 func New(o Options) *Set {
 	d := &Set{opts: o, cat: o.Catalog, nodes: o.Nodes, dataDir: o.DataDir, added: o.DataDir.AddedDisks(), session: o.Session, log: o.Log, stopWatch: func() {}}
+	d.dirs = cmp.Or[Dirs](o.Dirs, kernelDirs{})
 	d.mu.missing = map[string]Missing{}
 	d.mu.disks = map[atoll.NodeID]*Disk{}
 	d.mu.committers = map[uint64]*node.Committer{}
@@ -119,7 +120,9 @@ func (d *Set) OpenAll(ctx context.Context) (err error) {
 		}
 		seen[p] = true
 	}
-	d.reads = host.NewReads()
+	if d.opts.Dirs == nil {
+		d.reads = host.NewReads()
+	}
 	if d.History, err = loadDiskHistory(d.dataDir.Path(DiskHistoryFile)); err != nil {
 		return err
 	}
@@ -159,18 +162,13 @@ func (d *Set) open(ctx context.Context, path string, format bool) (_ *Disk, err 
 			return nil, fmt.Errorf("it is node %d already: %w", k.Record.ID, atoll.ErrExist)
 		}
 	}
-	if format {
-		if err := os.MkdirAll(path, 0o700); err != nil {
-			return nil, fmt.Errorf("%v: %w", err, atoll.ErrInvalid)
-		}
-	}
-	dir, err := host.OpenDirWith(path, host.DirOptions{Reads: d.reads})
+	dir, err := d.dirs.Open(path, format, d.reads)
 	if err != nil {
 		return nil, err
 	}
-	k := &Disk{Path: path, dir: dir, fs: dir, shared: dir.WholeFlush(), device: deviceOf(path), watchdog: newWatchdog()}
+	k := &Disk{Path: path, dir: dir, fs: dir.FS, watchdog: newWatchdog()}
 	if d.opts.Faults {
-		k.fault = host.NewFault(dir)
+		k.fault = host.NewFault(dir.FS)
 		k.fs = k.fault
 	}
 	if err := d.serve(ctx, k, format); err != nil {
@@ -224,7 +222,7 @@ func (d *Set) serve(ctx context.Context, k *Disk, format bool) (err error) {
 		d.log.Warn("disk not recorded in the data directory", "path", k.Path, "err", err)
 	}
 	if err = d.start(k); err == nil {
-		if k.stamp, err = stampOf(k.Path); err != nil {
+		if k.unchanged, err = d.dirs.Watch(k.Path); err != nil {
 			d.nodes.RemoveLocal(k.Record.ID)
 			k.Node.Abort()
 		}
@@ -241,7 +239,7 @@ func (d *Set) registerOne(ctx context.Context, k *Disk) (err error) {
 	k.Record, err = d.cat.RegisterNode(ctx, sess, catalog.Node{
 		ID: k.id.Node, Disk: k.id.Disk, Incarnation: k.id.Incarnation, Addr: d.opts.Addr, Path: k.Path,
 		Member: d.dataDir.ID(), Host: sess.Process().Host, Rack: d.opts.Rack, State: catalog.NodeActive,
-		Detected: detectClass(k.Path, k.device),
+		Detected: k.dir.Class,
 	})
 	return err
 }
@@ -262,7 +260,7 @@ func (d *Set) start(k *Disk) error {
 func (d *Set) openNode(k *Disk, id atoll.NodeID) (*node.Node, error) {
 	return node.Open(node.Options{
 		FS: k.fs, Cluster: d.opts.Cluster, Node: id, Limit: d.opts.DiskLimit, Spare: d.opts.Spare,
-		NoPrewrite: d.opts.Spare == 0, SharedFlush: k.shared, Committer: d.committer(k), Background: d.opts.Background,
+		NoPrewrite: d.opts.Spare == 0, SharedFlush: k.dir.SharedFlush, Committer: d.committer(k), Background: d.opts.Background,
 		Indexes: d.opts.Memory.Share(budget.SegmentIndexes), Log: d.log, Metrics: d.opts.Metrics,
 	})
 }
@@ -270,15 +268,15 @@ func (d *Set) openNode(k *Disk, id atoll.NodeID) (*node.Node, error) {
 // committer returns the committer that the disks on k's file system share, or nil if k needs its own, as in a
 // demo, which slows down single disks.
 func (d *Set) committer(k *Disk) *node.Committer {
-	if !k.shared || k.device == 0 || k.fault != nil {
+	if !k.dir.SharedFlush || k.dir.Device == 0 || k.fault != nil {
 		return nil
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.mu.committers[k.device] == nil {
-		d.mu.committers[k.device] = new(node.Committer)
+	if d.mu.committers[k.dir.Device] == nil {
+		d.mu.committers[k.dir.Device] = new(node.Committer)
 	}
-	return d.mu.committers[k.device]
+	return d.mu.committers[k.dir.Device]
 }
 
 // Register announces all disks again under a new session.
@@ -390,7 +388,7 @@ func (d *Set) reportOne(ctx context.Context, k *Disk) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, ReportTimeout)
 	defer cancel()
-	n := d.sharers(k.device)
+	n := d.sharers(k.dir.Device)
 	r := catalog.NodeReport{
 		Total: st.Total / n, Free: st.Free / n, Segments: st.Segments, Open: st.Open, ReadOnly: st.ReadOnly, Full: st.Full,
 		Errors: st.Errors, P99: st.AppendP99, At: time.Now().UTC(),
@@ -470,21 +468,11 @@ func (d *Set) sharers(device uint64) int64 {
 	defer d.mu.RUnlock()
 	n := int64(0)
 	for _, k := range d.mu.disks {
-		if k.device == device {
+		if k.dir.Device == device {
 			n++
 		}
 	}
 	return max(1, n)
-}
-
-// deviceOf returns the device number of the file system that holds path, or 0.
-func deviceOf(path string) uint64 {
-	if st, err := os.Stat(path); err == nil {
-		if sys, ok := st.Sys().(*syscall.Stat_t); ok {
-			return sys.Dev
-		}
-	}
-	return 0
 }
 
 // Close stops every node. A disk that fails meanwhile does not fail the stop: its node recovers

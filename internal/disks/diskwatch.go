@@ -5,15 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/node"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
@@ -35,31 +32,6 @@ type Missing struct {
 	retry time.Time    // retry is the time of the next attempt to open the disk.
 	// probe, unless nil, closes when a call that hung on the disk returns.
 	probe <-chan struct{}
-}
-
-// diskStamp identifies the files that make a directory a node.
-type diskStamp struct{ identity, segments os.FileInfo }
-
-func stampOf(path string) (s diskStamp, err error) {
-	if s.identity, err = os.Stat(filepath.Join(path, node.IdentityFile)); err == nil {
-		s.segments, err = os.Stat(filepath.Join(path, node.SegmentsDir))
-	}
-	return s, err
-}
-
-// check returns an error unless path still leads to the same files.
-func (s diskStamp) check(path string) error {
-	now, err := stampOf(path)
-	if err == nil && !(os.SameFile(s.identity, now.identity) && os.SameFile(s.segments, now.segments)) {
-		err = errors.New("it was replaced by another directory")
-	}
-	return err
-}
-
-// isBlank reports whether a directory is missing or has no node's identity.
-func isBlank(path string) bool {
-	_, err := os.Stat(filepath.Join(path, node.IdentityFile))
-	return errors.Is(err, os.ErrNotExist)
 }
 
 // openBlank formats the blank directories that are certainly new, and marks the others as missing. The caller
@@ -134,7 +106,7 @@ func (d *Set) Missing() map[string]Missing {
 // among the disks that it started with. path has no symbolic links.
 func (d *Set) spelling(path string) (string, bool) {
 	for _, known := range d.opts.Paths {
-		if real, err := filepath.EvalSymlinks(known); err == nil && real == path {
+		if real, err := d.dirs.Resolve(known); err == nil && real == path {
 			return known, !d.onlyAdded(known)
 		}
 	}
@@ -156,7 +128,7 @@ func (d *Set) watch(ctx context.Context) {
 			if d.removed(k.Record.ID) {
 				d.log.Info("disk released: its node was removed", "node", k.Record.ID, "path", k.Path)
 				d.drop(k)
-			} else if err := k.watchdog.ask(ctx, func(context.Context) error { return k.stamp.check(k.Path) }); err != nil && !errors.Is(err, errNoAnswer) {
+			} else if err := k.watchdog.ask(ctx, func(context.Context) error { return k.unchanged() }); err != nil && !errors.Is(err, errNoAnswer) {
 				d.log.Error("disk vanished and its node was stopped; mount it again, or replace it", "node", k.Record.ID, "path", k.Path, "err", err)
 				d.drop(k)
 			}
@@ -229,8 +201,8 @@ func (d *Set) await(ctx context.Context, path string, m Missing) {
 	}
 	due, blank := !time.Now().Before(m.retry), false
 	m.probe = unanswered(ctx, []string{path}, func(path string) {
-		if blank = isBlank(path); due {
-			probe(path)
+		if blank = d.dirs.Blank(path); due {
+			d.dirs.Probe(path)
 		}
 	})[path]
 	switch {

@@ -4,16 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/member"
-	"github.com/atollstore/atoll/internal/node"
 )
 
 // A server that has had a node starts whatever became of its disks, because it may be a controller that
@@ -33,7 +29,7 @@ func (d *Set) openUsed(ctx context.Context, paths []string) (blank []string, err
 	established := d.hasServed()
 	var hung map[string]<-chan struct{}
 	if established {
-		hung = unanswered(ctx, paths, probe)
+		hung = unanswered(ctx, paths, d.dirs.Probe)
 	}
 	for _, path := range paths {
 		m := Missing{node: d.History.Nodes[path], probe: hung[path]}
@@ -41,7 +37,7 @@ func (d *Set) openUsed(ctx context.Context, paths []string) (blank []string, err
 		switch {
 		case m.probe != nil:
 			m.err = errNoAnswer
-		case isBlank(path):
+		case d.dirs.Blank(path):
 			blank = append(blank, path)
 		default:
 			k, m.err = d.open(ctx, path, false)
@@ -106,19 +102,6 @@ func unanswered(ctx context.Context, paths []string, probe func(path string)) ma
 		}
 	}
 	return probes
-}
-
-// probe reads and writes a directory that holds a node. It ignores errors, which opening the disk reports.
-func probe(path string) {
-	f, err := os.Open(filepath.Join(path, node.IdentityFile))
-	if err != nil {
-		return
-	}
-	_, _ = f.Read(make([]byte, 1))
-	_ = f.Close()
-	if dir, err := host.OpenDir(path); err == nil { // The page cache may have served the read; this writes to the disk.
-		_ = dir.Close()
-	}
 }
 
 func ended(probe <-chan struct{}) bool {

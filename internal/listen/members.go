@@ -46,8 +46,8 @@ type Members struct {
 }
 
 // ForMembers accepts other servers at addr. etcdSocket is as for SetEtcd.
-func ForMembers(addr string, id *pki.Identity, etcdSocket string, log *slog.Logger) (*Members, error) {
-	l, err := host.TCP{}.Listen(addr)
+func ForMembers(network host.Net, addr string, id *pki.Identity, etcdSocket string, log *slog.Logger) (*Members, error) {
+	l, err := network.Listen(addr)
 	if err != nil {
 		return nil, api.WithHint(fmt.Errorf("members: %w", err), "is another server running? The port after --listen carries traffic between servers")
 	}

@@ -38,6 +38,7 @@ const (
 
 // Options are what a Set needs.
 type Options struct {
+	Net host.Net
 	// Members is the port for other servers. The caller closes it.
 	Members *Members
 	// TLS is the configuration for clients.
@@ -64,7 +65,9 @@ type Set struct {
 func NewSet(o Options) *Set {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Set{o: o, cancel: cancel}
-	s.wg.Go(func() { s.disconnectDeadPeers(ctx) })
+	if _, kernel := o.Net.(host.TCP); kernel {
+		s.wg.Go(func() { s.disconnectDeadPeers(ctx) })
+	}
 	return s
 }
 
@@ -83,7 +86,7 @@ func (s *Set) HandlePeers(alpn string, serve func(context.Context, net.Conn)) {
 
 // Public listens for clients at addr, "host:port" or "unix:/path".
 func (s *Set) Public(addr string, t Transport) (*Listener, error) {
-	socket, err := host.TCP{}.Listen(addr)
+	socket, err := s.o.Net.Listen(addr)
 	if err != nil {
 		return nil, err
 	}

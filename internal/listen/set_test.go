@@ -45,7 +45,7 @@ func TestPolicyFor(t *testing.T) {
 func listener(t *testing.T, transport Transport, p Policy, maxConnections int) *Listener {
 	web := httptest.NewTLSServer(nil) // The test server supplies a certificate.
 	web.Close()
-	s := NewSet(Options{TLS: &tls.Config{Certificates: web.TLS.Certificates}, MaxConnections: maxConnections, Log: slog.New(slog.DiscardHandler)})
+	s := NewSet(Options{Net: host.TCP{}, TLS: &tls.Config{Certificates: web.TLS.Certificates}, MaxConnections: maxConnections, Log: slog.New(slog.DiscardHandler)})
 	t.Cleanup(func() {
 		if err := s.Close(); err != nil {
 			t.Error(err)

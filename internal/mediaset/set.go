@@ -46,6 +46,8 @@ type Options struct {
 	Memory *budget.Pool
 	Demo   bool // Demo makes repairs start sooner.
 
+	CheckpointBytes int64 // CheckpointBytes is as in volume.Options.
+
 	Background    *qos.Background
 	Log           *slog.Logger
 	Registry      prometheus.Registerer
@@ -132,7 +134,9 @@ func (v *Set) MediumOptions() medium.Options {
 
 // VolumeOptions returns the options that a medium's working state and its versions have in common.
 func (v *Set) VolumeOptions(id atoll.MediumID) volume.Options {
-	return volume.Options{Cache: v.cache, Memory: v.opts.Memory, Log: v.log.With("medium", id), Metrics: v.volumeMetrics}
+	return volume.Options{
+		Cache: v.cache, Memory: v.opts.Memory, CheckpointBytes: v.opts.CheckpointBytes, Log: v.log.With("medium", id), Metrics: v.volumeMetrics,
+	}
 }
 
 // SetSession switches open media, and those that are opened later, to another session.

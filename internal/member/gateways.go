@@ -87,6 +87,9 @@ func (s *Membership) setGatewayRecord(ctx context.Context, present bool) (err er
 
 // catalogStore returns etcd as the catalog reaches it, also during a fallback.
 func (s *Membership) catalogStore() kv.KV {
+	if s.cfg.Store != nil {
+		return s.cfg.Store
+	}
 	if s.office.route != nil {
 		return s.office.route
 	}

@@ -327,7 +327,7 @@ func (h *Home) join(ctx context.Context, cfg *Config) error {
 	if err != nil {
 		return err
 	}
-	c, err := api.NewClient("https://"+cfg.Join, api.Credential{}, pki.PinnedTLS(tok.CAHash, nil))
+	c, err := newAPIClient(cfg.Net, cfg.Join, pki.PinnedTLS(tok.CAHash, nil))
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/pki"
@@ -29,6 +30,11 @@ type Config struct {
 	Peers                  []string
 	Join, Token            string
 	SharedNames, S3Domains []string
+
+	// Net reaches other servers. An embedded etcd and the tunnels to one always use the kernel's network.
+	Net host.Net
+	// Store, if not nil, takes the place of the external etcd.
+	Store kv.KV
 
 	behindNAT bool // DetectNAT sets it.
 
@@ -136,7 +142,7 @@ func (s *Membership) ListenForMembers() (_ *listen.Members, err error) {
 	if s.opts.Offline {
 		addr = "127.0.0.1:0"
 	}
-	if s.members, err = listen.ForMembers(addr, s.home.Identity, socket, s.log); err != nil {
+	if s.members, err = listen.ForMembers(s.cfg.Net, addr, s.home.Identity, socket, s.log); err != nil {
 		return nil, err
 	}
 	s.home.Identity.Revoke(revokedIn(s.cat.State()))

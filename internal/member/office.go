@@ -150,6 +150,10 @@ func (s *Membership) Roles() []string {
 
 // ReachCatalog makes this server's way to the catalog.
 func (s *Membership) ReachCatalog(ctx context.Context) (kv.KV, error) {
+	if s.cfg.Store != nil {
+		s.office.monitor.setStatus(kv.EtcdStatus{Quota: s.cfg.EtcdQuota, Leader: true}, nil)
+		return s.cfg.Store, nil
+	}
 	if len(s.cfg.Etcd) > 0 {
 		client, err := DialExternalEtcd(ctx, s.cfg, s.log)
 		if err != nil {

@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"sync"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/pki"
 )
 
@@ -20,6 +22,7 @@ func Unreached(err error) bool {
 
 // Peers are clients of the other servers' APIs, made when they are needed.
 type Peers struct {
+	net   host.Net
 	id    *pki.Identity
 	slots chan struct{} // slots holds a token for each running forwarded call younger than forwardSlotLife.
 	mu    struct {
@@ -29,8 +32,8 @@ type Peers struct {
 }
 
 // NewPeers returns a set of clients that authenticate with id.
-func NewPeers(id *pki.Identity) *Peers {
-	n := &Peers{id: id, slots: make(chan struct{}, forwardSlots)}
+func NewPeers(network host.Net, id *pki.Identity) *Peers {
+	n := &Peers{net: network, id: id, slots: make(chan struct{}, forwardSlots)}
 	n.mu.clients = map[string]*api.Client{}
 	return n
 }
@@ -42,12 +45,26 @@ func (n *Peers) Client(addr string) (*api.Client, error) {
 	if c := n.mu.clients[addr]; c != nil {
 		return c, nil
 	}
-	c, err := api.NewClient("https://"+addr, api.Credential{}, n.id.ClientTLS(""))
+	c, err := n.NewClient(addr)
 	if err != nil {
 		return nil, err
 	}
 	n.mu.clients[addr] = c
 	return c, nil
+}
+
+// NewClient returns a client of the API at addr that the caller closes.
+func (n *Peers) NewClient(addr string) (*api.Client, error) {
+	return newAPIClient(n.net, addr, n.id.ClientTLS(""))
+}
+
+func newAPIClient(network host.Net, addr string, conf *tls.Config) (*api.Client, error) {
+	c, err := api.NewClient("https://"+addr, api.Credential{}, conf)
+	// The client's own dialer keeps the kernel's error numbers, which show that a request was not sent.
+	if _, kernel := network.(host.TCP); err == nil && !kernel {
+		c.DialThrough(network)
+	}
+	return c, err
 }
 
 // Each concurrent forwarded call needs a connection, and a thousand concurrent TLS handshakes starve the

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/host"
 )
 
 // ProbeALPN names the protocol in which a server sends back whatever another sends it.
@@ -115,12 +114,12 @@ func (p *prober) probe(ctx context.Context, target *catalog.Process) (err error)
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if p.address != target.Wire {
-		p.conn, err = host.TCP{}.Dial(ctx, p.address)
+		p.conn, err = p.rt.net.Dial(ctx, p.address)
 		p.hangUp()
 		return err
 	}
 	if p.conn == nil {
-		raw, err := host.TCP{}.Dial(ctx, p.address)
+		raw, err := p.rt.net.Dial(ctx, p.address)
 		if err != nil {
 			return err
 		}

@@ -33,7 +33,7 @@ func (r *Remote) Dial(ctx context.Context, alpn string) (net.Conn, error) {
 	if r.router.links.down(r.Process.Wire) {
 		return nil, fmt.Errorf("the link to server %s (%s) is broken: %w", r.Process.Host, r.Process.Wire, atoll.ErrUnreachable)
 	}
-	raw, err := host.TCP{}.Dial(ctx, r.Process.Wire)
+	raw, err := r.router.net.Dial(ctx, r.Process.Wire)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (rt *Router) Client(p catalog.Process) (*api.Client, error) {
 	defer l.mu.Unlock()
 	peer := l.peer(id)
 	if peer.client == nil {
-		c, err := api.NewClient("https://"+p.API, api.Credential{}, rt.identity.ClientTLS(""))
+		c, err := rt.peers.NewClient(p.API)
 		if err != nil {
 			return nil, err
 		}

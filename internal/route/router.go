@@ -8,6 +8,7 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/pki"
@@ -15,6 +16,7 @@ import (
 
 // Options are what a router needs.
 type Options struct {
+	Net      host.Net
 	Catalog  *catalog.Catalog
 	Media    *mediaset.Set
 	Exports  *export.Service
@@ -35,6 +37,7 @@ type Options struct {
 
 // Router finds the primary of a medium and reaches it. Its methods may be called concurrently.
 type Router struct {
+	net      host.Net
 	cat      *catalog.Catalog
 	volumes  *mediaset.Set
 	exports  *export.Service
@@ -57,7 +60,7 @@ func New(o Options) *Router {
 	return &Router{
 		cat: o.Catalog, volumes: o.Media, exports: o.Exports, peers: o.Peers, identity: o.Identity, session: o.Session, note: o.Note,
 		auth: o.Auth, copies: o.Copies, leases: newLeases(o.Catalog), log: o.Log, afterLookup: o.AfterLookup,
-		following: newFollowing(o.FollowAfter),
+		net: o.Net, following: newFollowing(o.FollowAfter),
 	}
 }
 

@@ -28,6 +28,7 @@ func (s *Server) newFrontends() []frontend.Frontend {
 	})
 	s.redis = redisfront.New(redisfront.Config{
 		Addr: c.Redis, Optional: c.origins["redis"] == "default", Login: c.RedisAuth == "users", Host: c.redisHost(), Ports: c.RedisPorts,
+		NewPoller: s.opts.Machine.NewPoller,
 	})
 	s.files = filesfront.New(filesfront.Config{Dir: s.home.Path(), Demo: s.opts.Demo, Origins: c.WebDAVOrigins, Keys: s.keys, Holder: s.opts.MountHolder})
 	s.s3 = s3front.New(s3front.Config{Addr: c.S3, Domains: c.S3Domains, Keys: s.keys, Nodes: s.nodes})
@@ -52,7 +53,7 @@ func (s *Server) startFrontends(ctx, _ context.Context) error {
 		}
 		s.home.Identity.Supply(supplied)
 	}
-	listeners := listen.NewSet(listen.Options{Members: s.members, TLS: s.home.Identity.OpenTLS(), MaxConnections: s.cfg.MaxConnections, Log: s.log})
+	listeners := listen.NewSet(listen.Options{Net: s.self.Net, Members: s.members, TLS: s.home.Identity.OpenTLS(), MaxConnections: s.cfg.MaxConnections, Log: s.log})
 	s.onStop(listeners.Close)
 	s.env = &frontend.Env{
 		Router: s.router, Auth: s.logins, Listen: listeners, Memory: s.memory, Control: frontend.NewControl(s.control), Media: s.volumes, Catalog: s.cat,

@@ -40,7 +40,7 @@ type control struct {
 var _ api.Backend = (*control)(nil)
 
 func (s *Server) newMembership() {
-	s.neighbours = member.NewPeers(s.home.Identity)
+	s.neighbours = member.NewPeers(s.self.Net, s.home.Identity)
 	s.membership = member.New(member.Options{
 		Config: s.self, DataDir: s.home, Peers: s.neighbours, Session: s.session, Leads: s.leads, Note: s.events.Note, Fail: s.fail,
 		Rekey: func(ctx context.Context) error { return s.logins.Keys.Reload(ctx, s.cat) },
@@ -53,7 +53,7 @@ func (s *Server) newDisks() {
 	s.disks = disks.New(disks.Options{
 		Catalog: s.cat, Nodes: s.nodes, DataDir: s.home, Session: s.session, Cluster: s.cluster.ID, Addr: s.self.Reach(s.members.Addr()), Rack: s.cfg.Rack,
 		Paths: s.cfg.disks(), Configured: s.cfg.Disks, DiskLimit: s.cfg.DiskLimit, Spare: s.cfg.Spare, Memory: s.memory, Faults: s.opts.Faults,
-		Background: s.users, Log: s.log, Metrics: s.metrics.node,
+		Dirs: s.opts.Machine.Disks, Background: s.users, Log: s.log, Metrics: s.metrics.node,
 	})
 }
 
@@ -64,7 +64,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 		Catalog: s.cat, Nodes: s.nodes, Session: s.session, Handles: func() []*mediaset.Handle { return s.volumes.Handles() }, Log: s.log,
 	})
 	s.volumes = mediaset.New(mediaset.Options{
-		NewQuota: s.quotas.NewAccount, Pool: s.quotas.Pool(), Observer: s.stats,
+		NewQuota: s.quotas.NewAccount, Pool: s.quotas.Pool(), Observer: s.stats, CheckpointBytes: s.opts.Machine.CheckpointBytes,
 		NewExport: func(o *mediaset.Handle) mediaset.Export { return s.exports.NewVolume(o) },
 		Catalog:   s.cat, Nodes: s.nodes, Session: s.session, Note: s.events.Note, Stopping: s.stopping, Memory: s.memory, Demo: s.opts.Demo,
 		Keys: s.keys, Background: s.users, Log: s.log, Registry: s.reg, MediumMetrics: s.metrics.medium, StreamMetrics: s.metrics.stream,
@@ -82,7 +82,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.wg.Go(func() { copies.Run(bg) })
 	s.router = route.New(route.Options{
 		Catalog: s.cat, Media: s.volumes, Exports: s.exports, Copies: copies, Peers: s.neighbours, Auth: s.logins, Identity: s.home.Identity, Session: s.session, Note: s.events.Note, Log: s.log,
-		FollowAfter: s.cfg.FollowAfter,
+		Net: s.self.Net, FollowAfter: s.cfg.FollowAfter,
 	})
 	s.onStop(s.router.Close)
 	s.frontends = s.newFrontends()

@@ -13,7 +13,6 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/discovery"
 	"github.com/atollstore/atoll/internal/disks"
-	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/retry"
@@ -54,7 +53,7 @@ func (s *Server) startDiscovery(context.Context, context.Context) (err error) {
 	}
 	address := func(api string) string { return listen.PortAfter(api, discoveryPort) }
 	s.discovery, err = discovery.Start(discovery.Options{
-		Net: host.TCP{}, Listen: address(s.cfg.Listen), Self: s.self.Reach(s.cfg.Listen), Peers: s.cfg.Peers, Address: address,
+		Net: s.self.Net, Listen: address(s.cfg.Listen), Self: s.self.Reach(s.cfg.Listen), Peers: s.cfg.Peers, Address: address,
 		SecretFile: s.cfg.PeerSecretFile, Log: s.log,
 	})
 	if err != nil {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/atollstore/atoll/internal/api"
-	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/listen"
 )
 
@@ -18,7 +17,7 @@ func (s *Server) checkPorts(context.Context, context.Context) error {
 		addrs = append(addrs, listen.PortAfter(s.cfg.Listen, 2))
 	}
 	for _, addr := range addrs {
-		l, err := host.TCP{}.Listen(addr)
+		l, err := s.self.Net.Listen(addr)
 		if err == nil {
 			err = l.Close()
 		}

@@ -67,6 +67,8 @@ type Options struct {
 	// MountHolder returns a command that keeps a mount from Stop to the next start; may be nil.
 	MountHolder func(dir string) *exec.Cmd
 
+	Machine Machine
+
 	offline bool // serve nobody: for CheckOffline
 
 	// For tests.
@@ -213,10 +215,12 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 // newServer returns a server of which nothing runs yet.
 func newServer(cfg *Config, o Options) *Server {
 	o.level = cmp.Or(o.level, catalog.Level)
+	o.Machine = o.Machine.withDefaults()
 	s := &Server{
 		cfg: cfg, opts: o, log: o.Log, reg: prometheus.NewRegistry(), users: qos.NewBackground(), started: time.Now(), failed: make(chan error, 8),
 		stopping: make(chan struct{}), cancel: func() {}, self: cfg.memberConfig(), memory: budget.New(cfg.Memory),
 	}
+	s.self.Net, s.self.Store = o.Machine.Net, o.Machine.Store
 	s.self.DetectNAT()
 	s.newMetrics()
 	s.events = health.NewEventLog(health.EventOptions{Session: s.session, Leads: s.leads, Host: cfg.Host, Offline: o.offline, Log: s.log})
@@ -352,7 +356,7 @@ func (s *Server) openMembers(_, bg context.Context) error {
 	conf := id.ClientTLS("")
 	conf.NextProtos = []string{listen.ProtoWire}
 	peers := wire.NewPeers(wire.PeersOptions{
-		Net: host.TCP{}, TLS: conf, Cluster: s.cluster.ID, Conns: 2, Log: s.log, Metrics: s.metrics.wire,
+		Net: s.self.Net, TLS: conf, Cluster: s.cluster.ID, Conns: 2, Log: s.log, Metrics: s.metrics.wire,
 	})
 	s.onStop(peers.Close)
 	s.nodes = stream.NewNodes(stream.NodesOptions{
@@ -384,7 +388,7 @@ func (s *Server) openSession(ctx, _ context.Context) error {
 		return err
 	}
 	self := catalog.Process{
-		Host: name, PID: os.Getpid(), Roles: s.membership.Roles(), Member: s.home.ID(), Level: s.opts.level, API: s.self.Reach(s.cfg.Listen), NBD: s.self.ClientAddr(s.nbdTCP()),
+		Host: name, PID: s.opts.Machine.PID, Roles: s.membership.Roles(), Member: s.home.ID(), Level: s.opts.level, API: s.self.Reach(s.cfg.Listen), NBD: s.self.ClientAddr(s.nbdTCP()),
 		Wire: s.self.Reach(s.members.Addr()), Version: s.opts.Version, Started: s.started.UTC(), Copies: s.cfg.Replicas, FollowsSwaps: true,
 		Keys: s.keys.IDs(), BindsKeys: true,
 	}

@@ -51,7 +51,9 @@ func (s *Frontend) openOrRelay(ctx context.Context, user, name string, create bo
 	if _, err := s.env.Router.Find(ctx, request(user, name)); err != nil { // SELECT reports this error.
 		return resp.Database{}, err
 	}
-	server, err := s.copies.start(resp.Options{Open: s.openCopy, Version: s.env.Version, MaxClients: maxCopyClients, Memory: s.env.Memory, Log: s.env.Log})
+	server, err := s.copies.start(resp.Options{
+		Open: s.openCopy, Version: s.env.Version, MaxClients: maxCopyClients, Memory: s.env.Memory, Log: s.env.Log, NewPoller: s.cfg.NewPoller,
+	})
 	if err != nil {
 		return resp.Database{}, err
 	}

@@ -34,6 +34,8 @@ type Config struct {
 	Host string
 	// Ports are for databases. Without any, the server is no Sentinel.
 	Ports PortRange
+	// NewPoller is as in resp.Options.
+	NewPoller func() resp.Poller
 }
 
 // Frontend serves databases over Redis's protocol.
@@ -82,7 +84,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		return err
 	}
 	o := resp.Options{Open: s.openOrRelay, Replace: s.replace, Swap: s.swap, Revisions: s.revisions, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
-		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
+		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log, NewPoller: s.cfg.NewPoller}
 	o.OlderServers = func() bool { return env.Catalog.State().Cluster.Level < catalog.LevelFieldExpiry }
 	o.Peek, o.Colocate = s.peek, s.colocate
 	o.Origin = mediaset.Origin

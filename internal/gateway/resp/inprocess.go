@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
@@ -18,18 +16,14 @@ func (s *Server) connectInProcess(g guest) (net.Conn, error) {
 	if s.count.Load() >= int64(s.o.MaxClients) { // A blocked loop would not close the socket.
 		return nil, fmt.Errorf("%d clients are relayed already: %w", s.o.MaxClients, atoll.ErrBusy)
 	}
-	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	inner, outer, err := s.l.poller.Pair()
 	if err != nil {
 		return nil, fmt.Errorf("socketpair: %w", err)
 	}
-	inner, err := fileConn(fds[0])
-	if err == nil {
-		err = s.add(inner, inner, &g)
+	if err := s.add(inner, inner, &g); err != nil {
+		return nil, errors.Join(err, outer.Close())
 	}
-	if err != nil {
-		return nil, errors.Join(err, unix.Close(fds[1]))
-	}
-	return fileConn(fds[1])
+	return outer, nil
 }
 
 // takes reports whether a command is relayed in this session. A server in this process has no

@@ -3,9 +3,7 @@ package resp
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -29,10 +27,9 @@ const (
 
 // loop serves connections in rounds. Fields are used by the goroutine that leads.
 type loop struct {
-	s     *Server
-	epoll int
-	wake  int // an eventfd
-	buf   []byte
+	s      *Server
+	poller Poller
+	buf    []byte
 
 	conns map[int]*conn
 	again []*conn // have more input than they could use in their last round
@@ -122,19 +119,11 @@ func (r *round) marksOf(c *conn) (marks []mark) {
 }
 
 func newLoop(s *Server) (*loop, error) {
-	ep, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	poller, err := newPoller(s.o)
 	if err != nil {
-		return nil, fmt.Errorf("epoll: %w", err)
+		return nil, err
 	}
-	wake, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
-	if err == nil {
-		err = unix.EpollCtl(ep, unix.EPOLL_CTL_ADD, wake, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(wake)})
-	}
-	if err != nil {
-		unix.Close(ep)
-		return nil, fmt.Errorf("eventfd: %w", err)
-	}
-	l := &loop{s: s, epoll: ep, wake: wake, buf: make([]byte, readSize), conns: make(map[int]*conn),
+	l := &loop{s: s, poller: poller, buf: make([]byte, readSize), conns: make(map[int]*conn),
 		round: &round{}, blocked: make(map[*db.DB]*waiting), reads: make(chan func()), stopPatience: stopPatience,
 		monitors: make(map[*conn]struct{}), tracking: newTracking()}
 	l.jobs.tick.Store(true)
@@ -153,9 +142,7 @@ func (l *loop) post(fn func()) bool {
 		l.posted.list = append(l.posted.list, fn)
 	}
 	if first { // under the lock, so that the descriptor is still ours
-		var one [8]byte
-		binary.NativeEndian.PutUint64(one[:], 1)
-		unix.Write(l.wake, one[:])
+		l.poller.Wake()
 	}
 	return !l.posted.done
 }
@@ -165,11 +152,8 @@ func (l *loop) lead() {
 	events := make([]unix.EpollEvent, 256)
 	for {
 		l.flushLinks()
-		timeout := -1
-		if len(l.again) > 0 || len(l.jobs.paused) > 0 {
-			timeout = 0
-		}
-		n, err := unix.EpollWait(l.epoll, events, timeout)
+		idle := len(l.again) == 0 && len(l.jobs.paused) == 0
+		n, err := l.poller.Events(events, idle)
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			l.s.log.Error("waiting for clients failed; restart the server", "err", err)
 			return
@@ -198,7 +182,7 @@ func (l *loop) lead() {
 // attend does what epoll has told of.
 func (l *loop) attend(events []unix.EpollEvent) {
 	for _, e := range events {
-		if int(e.Fd) == l.wake {
+		if e.Fd == Woken {
 			l.runPosted()
 		} else if c := l.conns[int(e.Fd)]; c != nil && c.age == e.Pad {
 			c.ready(e.Events)
@@ -236,13 +220,11 @@ func (l *loop) gatherForwarded(events []unix.EpollEvent) {
 
 // attendMore attends to further events. It returns false if there is none for a gap.
 func (l *loop) attendMore(events []unix.EpollEvent, gap time.Duration) bool {
-	if n, _ := unix.EpollWait(l.epoll, events, 0); n > 0 { // The method lead will see an error too.
+	if n, _ := l.poller.Events(events, false); n > 0 { // The method lead will see an error too.
 		l.attend(events[:n])
 		return true
 	}
-	timeout := unix.NsecToTimespec(int64(gap))
-	n, _ := unix.Ppoll([]unix.PollFd{{Fd: int32(l.epoll), Events: unix.POLLIN}}, &timeout, nil)
-	return n > 0
+	return l.poller.Await(gap)
 }
 
 // awaits reports whether a client that was answered within some time has not come again.
@@ -251,8 +233,7 @@ func (l *loop) awaits(within time.Duration) bool {
 }
 
 func (l *loop) runPosted() {
-	var count [8]byte
-	unix.Read(l.wake, count[:])
+	l.poller.ClearWake()
 	l.posted.Lock()
 	list := l.posted.list
 	l.posted.list = nil
@@ -281,7 +262,6 @@ func (l *loop) end() {
 	}
 	l.posted.Lock()
 	l.posted.done = true
-	unix.Close(l.wake)
 	last := l.posted.list
 	l.posted.Unlock()
 	closeAll := func() {
@@ -304,7 +284,7 @@ func (l *loop) end() {
 	close(l.reads)
 	l.timer.Stop()
 	l.reaper.Stop()
-	unix.Close(l.epoll)
+	l.poller.Close()
 }
 
 // tryTurn returns the Tx for the next command on a database; nil if the database's turn is

@@ -58,8 +58,7 @@ func (c *conn) watchTransport() error {
 		c.half = c.muxed.Finished()
 		return nil
 	}
-	e := &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLRDHUP | unix.EPOLLET, Fd: int32(c.fd), Pad: c.age}
-	return unix.EpollCtl(c.l.epoll, unix.EPOLL_CTL_ADD, c.fd, e)
+	return c.l.poller.Watch(c.fd, c.age)
 }
 
 func (c *conn) streamReady() {
@@ -76,7 +75,7 @@ func (c *conn) streamReady() {
 // readTransport reads as from a socket that does not block.
 func (c *conn) readTransport(p []byte) (int, syscall.Errno) {
 	if c.muxed == nil {
-		return sysRead(c.fd, p)
+		return c.l.poller.Read(c.fd, p)
 	}
 	n, err := c.muxed.TryRead(p, c.expectedInput())
 	if n == 0 && err == nil {
@@ -97,7 +96,7 @@ func (c *conn) expectedInput() int {
 // writeTransport writes as to a socket that does not block.
 func (c *conn) writeTransport(p []byte) (int, syscall.Errno) {
 	if c.muxed == nil {
-		return sysWrite(c.fd, p)
+		return c.l.poller.Write(c.fd, p)
 	}
 	n, err := c.muxed.TryWrite(p)
 	switch {
@@ -115,7 +114,7 @@ func (c *conn) shutdownTransport() {
 	if c.muxed != nil {
 		_ = c.muxed.CloseWrite()
 	} else {
-		_ = unix.Shutdown(c.fd, unix.SHUT_WR)
+		c.l.poller.CloseWrite(c.fd)
 	}
 }
 
@@ -125,6 +124,6 @@ func (c *conn) closeTransport() {
 		c.muxed.Watch(nil)
 		_ = c.muxed.Close()
 	} else {
-		_ = unix.Close(c.fd)
+		c.l.poller.CloseSocket(c.fd)
 	}
 }

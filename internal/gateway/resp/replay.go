@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -13,8 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
@@ -54,13 +51,8 @@ type replayStep struct {
 }
 
 func (s *Server) newReplay(d *db.DB) (*replay, error) {
-	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	inner, outer, err := s.l.poller.Pair()
 	if err != nil {
-		return nil, fmt.Errorf("connect a replay: %w", err)
-	}
-	inner, innerErr := fileConn(fds[0])
-	outer, outerErr := fileConn(fds[1])
-	if err := errors.Join(innerErr, outerErr); err != nil {
 		return nil, fmt.Errorf("connect a replay: %w", err)
 	}
 	r := &replay{s: s, user: replayUser + strconv.FormatInt(s.nextID.Add(1), 10), nc: outer, out: bufio.NewWriterSize(outer, readSize),

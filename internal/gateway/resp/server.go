@@ -11,12 +11,9 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
@@ -99,6 +96,8 @@ type Options struct {
 	// Memory bounds the requests and replies of all connections together. It may be nil.
 	Memory *budget.Pool
 	Log    *slog.Logger
+	// NewPoller, if not nil, replaces the kernel's sockets and epoll.
+	NewPoller func() Poller
 }
 
 // Server answers clients of Redis.
@@ -273,13 +272,13 @@ func (s *Server) Close() error {
 // add gives a socket to the loop; peer is who is at the other end, and g whom another
 // server speaks for, nil for clients of our own.
 func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
-	defer nc.Close()
-	fd, err := takeFD(nc)
+	fd, err := s.l.poller.Take(nc)
 	if err != nil {
 		return err
 	}
 	if !s.postConn(s.newConn(fd, peer, g)) {
-		return errors.Join(atoll.ErrClosed, unix.Close(fd))
+		s.l.poller.CloseSocket(fd)
+		return atoll.ErrClosed
 	}
 	return nil
 }
@@ -362,39 +361,10 @@ func (l *loop) dropAnonymous(keep *conn) bool {
 
 func (s *Server) closed(*conn) { s.count.Add(-1) }
 
-// takeFD returns a descriptor of the connection's socket that the runtime does not
-// know. The connection may be closed after that.
-func takeFD(nc net.Conn) (int, error) {
-	sc, ok := nc.(interface{ File() (*os.File, error) })
-	if !ok {
-		return 0, fmt.Errorf("serve a %T: %w", nc, atoll.ErrUnsupported)
-	}
-	f, err := sc.File()
-	if err != nil {
-		return 0, fmt.Errorf("take a socket: %w", err)
-	}
-	defer f.Close()
-	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
-	if err == nil {
-		err = unix.SetNonblock(fd, true)
-	}
-	if err != nil {
-		return 0, fmt.Errorf("take a socket: %w", err)
-	}
-	return fd, nil
-}
-
 // serveTLS passes the plain bytes of a connection to the loop and back.
 func (s *Server) serveTLS(tc *tls.Conn, relayed bool) {
-	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	inner, outer, err := s.l.poller.Pair()
 	if err != nil {
-		tc.Close()
-		s.log.Warn("client dropped", "err", err)
-		return
-	}
-	inner, err1 := fileConn(fds[0])
-	outer, err2 := fileConn(fds[1])
-	if err := errors.Join(err1, err2); err != nil {
 		tc.Close()
 		s.log.Warn("client dropped", "err", err)
 		return
@@ -435,7 +405,7 @@ func (s *Server) serveTLS(tc *tls.Conn, relayed bool) {
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			io.Copy(outer, in)
-			outer.(*net.UnixConn).CloseWrite()
+			outer.(interface{ CloseWrite() error }).CloseWrite()
 		})
 		_, err = io.Copy(tc, outer) // ends when the loop closes its side
 		if err == nil && !relayed && s.masterAt(address(tc.LocalAddr())) != "" {
@@ -444,12 +414,6 @@ func (s *Server) serveTLS(tc *tls.Conn, relayed bool) {
 		tc.Close()
 		wg.Wait()
 	})
-}
-
-func fileConn(fd int) (net.Conn, error) {
-	f := os.NewFile(uintptr(fd), "resp")
-	defer f.Close()
-	return net.FileConn(f)
 }
 
 func address(a net.Addr) string {

@@ -10,12 +10,9 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
@@ -59,12 +56,11 @@ func (c *conn) sync(_ *db.Tx, _ [][]byte) {
 		return
 	}
 	s := c.l.s
-	fd, err := unix.FcntlInt(uintptr(c.fd), unix.F_DUPFD_CLOEXEC, 0) // The duplicate is for a goroutine that may block.
+	socket, err := c.l.poller.Duplicate(c.fd) // The duplicate is for a goroutine that may block.
 	if err != nil {
 		c.err(err)
 		return
 	}
-	socket := os.NewFile(uintptr(fd), "resp")
 	c.leaveFar()
 	ctx, cancel := context.WithCancel(s.life)
 	c.endFar = cancel // Closing the connection calls this.
@@ -91,7 +87,7 @@ func (c *conn) sync(_ *db.Tx, _ [][]byte) {
 		}
 		return func() {
 			// Closing does not deregister the socket while the duplicate is open.
-			_ = unix.EpollCtl(c.l.epoll, unix.EPOLL_CTL_DEL, c.fd, nil)
+			c.l.poller.Unwatch(c.fd)
 			c.close()
 		}
 	})

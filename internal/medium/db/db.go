@@ -102,7 +102,8 @@ func (db *DB) TryEnter() *Tx {
 	if db.turn.TryLock() {
 		return db.entered()
 	}
-	for begun := time.Now(); time.Since(begun) < time.Millisecond; {
+	const maxTries = 20000 // A simulated clock stands still while a goroutine spins.
+	for begun, tries := time.Now(), 0; time.Since(begun) < time.Millisecond && tries < maxTries; tries++ {
 		runtime.Gosched()
 		if db.turn.TryLock() {
 			return db.entered()

@@ -1,0 +1,29 @@
+package server
+
+import (
+	"cmp"
+	"os"
+
+	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/gateway/resp"
+	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/kv"
+)
+
+// Machine is what a simulation replaces around a server. The zero value is the real machine.
+// The data directory is always a real one.
+type Machine struct {
+	Net       host.Net
+	NewPoller func() resp.Poller // NewPoller must be set with Net, for the event loop of Redis.
+	Disks     disks.Dirs
+	Store     kv.KV // Store takes the place of the external etcd, which the settings must name.
+	PID       int
+
+	CheckpointBytes int64 // A medium takes a checkpoint after this much log.
+}
+
+func (m Machine) withDefaults() Machine {
+	m.Net = cmp.Or[host.Net](m.Net, host.TCP{})
+	m.PID = cmp.Or(m.PID, os.Getpid())
+	return m
+}
