@@ -21,7 +21,8 @@ import (
 //   - the longest evidence is the length, unless a copy is sealed already: then the longest sealed one;
 //   - complete the other copies with evidence, seal, and list the rest as
 //     unverified. Copies that fail in this do not count as evidence any more,
-//     and what is left must still suffice.
+//     and what is left must still suffice. A replica that has the whole length and
+//     only lacks space for its footer still counts, and is listed as unverified.
 type recoverCore struct {
 	seg     atoll.SegmentID
 	nodes   []atoll.NodeID
@@ -194,17 +195,32 @@ func (r *recoverCore) short(i int) bool {
 	return r.lengthOf(i) < r.length && !r.bugs.NoWriteBack
 }
 
+// sealAnswered notes the answer to the seal of a replica that has the whole length. Without a footer it is
+// still fenced and durable, and the length in the catalog overrides its own.
+func (r *recoverCore) sealAnswered(i int, err error) {
+	switch {
+	case err == nil:
+		r.copies[i].state = copySealed
+	case isNoSpace(err):
+		r.copies[i].state = copyWhole
+	default:
+		r.failed(i, err)
+	}
+}
+
 // conclude returns the copies to list as unverified, when all work on the
-// targets is done; an error if too few of them are sealed to go on (R1, R3).
+// targets is done; an error if too few of them are whole to go on (R1, R3).
 func (r *recoverCore) conclude() ([]atoll.NodeID, error) {
 	var unverified []atoll.NodeID
 	count, clean := 0, 0
 	for i, id := range r.nodes {
-		if r.copies[i].state == copySealed {
+		if r.copies[i].state >= copyWhole {
 			count++
 			if r.vouches(i) {
 				clean++
 			}
+		}
+		if r.copies[i].state == copySealed {
 			continue
 		}
 		if r.bugs.NoWriteBack && r.evidence(i) || r.bugs.DropSilent {

@@ -47,7 +47,8 @@
 //	R2 The sealed length is the longest among the evidence, unless a copy is
 //	   sealed already: that length stands, and of several the longest.
 //	R3 A copy that is not known to hold the whole sealed length is listed as
-//	   unverified until Complete has seen to it.
+//	   unverified until Complete has seen to it. So is one that had no space for
+//	   its footer, which still counts for R1.
 //
 // The package does not know what records mean and keeps no list of segments.
 package stream

@@ -34,6 +34,7 @@ type variant struct {
 	knows   bool // and knows it: it answers Unknown from then on
 	forget  bool // accident: a copy forgets its fence
 	noEpoch bool // the catalog takes the first seal, whatever its epoch
+	full    bool // Any seal may fail for lack of space.
 	bugs    Bugs
 	unsafe  bool // an acknowledged entry can be lost
 	large   bool
@@ -52,6 +53,8 @@ var variants = []variant{
 	{name: "1.7 one copy forgets its fence", entries: 2, ack: 3, forget: true, unsafe: true},
 	{name: "1.8 the same, two answers", entries: 2, ack: 3, need: 2, forget: true, large: true},
 	{name: "1.9 the catalog does not compare epochs", entries: 2, ack: 3, noEpoch: true},
+	{name: "1.10 as 1.1 with full disks", entries: 2, ack: 3, full: true},
+	{name: "1.11 as 1.6 with full disks", entries: 2, ack: 3, need: 2, lose: true, full: true, large: true},
 	{name: "no fence", entries: 2, ack: 3, bugs: Bugs{NoFence: true}, unsafe: true},
 	{name: "no write-back", entries: 2, ack: 3, bugs: Bugs{NoWriteBack: true}, unsafe: true},
 	{name: "acknowledged before durable", entries: 2, ack: 3, bugs: Bugs{AckBeforeDurable: true}, unsafe: true},
@@ -397,6 +400,8 @@ func (v *variant) conclude(w world, k int, r *recoverCore, visit func(string, in
 	for _, i := range r.targets() {
 		if w.owners[k].views[i].done {
 			r.copies[i].state = copySealed
+		} else if c := w.copies[i]; v.full && c.sealed < 0 && c.length >= int8(r.length) {
+			r.sealAnswered(i, atoll.ErrNoSpace)
 		} else {
 			r.copies[i].state = copyFailed
 		}

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -207,50 +208,58 @@ func (r *recovery) peek(ctx context.Context, node wire.Node) (wire.Tail, error) 
 // side. Which of them succeeded, the core keeps.
 func (r *recovery) complete(ctx context.Context) error {
 	targets := r.core.targets()
-	errs := make([]error, len(targets))
+	extendErrs, sealErrs := make([]error, len(targets)), make([]error, len(targets))
 	var all sync.WaitGroup
 	for k, i := range targets {
-		all.Go(func() { errs[k] = r.completeCopy(ctx, i) })
+		if r.core.copies[i].tail.Sealed {
+			continue
+		}
+		all.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, 2*atoll.RequestTimeout)
+			defer cancel()
+			extendErrs[k] = r.extend(ctx, i)
+			if extendErrs[k] == nil {
+				sealErrs[k] = r.seal(ctx, i)
+			}
+		})
 	}
 	all.Wait()
 	for k, i := range targets {
-		switch {
-		case errs[k] == nil:
-			r.core.copies[i].state = copySealed
-		case errors.Is(errs[k], atoll.ErrFenced):
-			return fmt.Errorf("recover segment %v: %w", r.core.seg, errs[k])
-		default:
-			r.log.WarnContext(ctx, "replica not completed", "seg", r.core.seg, "node", r.core.nodes[i], "err", errs[k])
+		err := cmp.Or(extendErrs[k], sealErrs[k])
+		if errors.Is(err, atoll.ErrFenced) {
+			return fmt.Errorf("recover segment %v: %w", r.core.seg, err)
 		}
-	}
-	for k, i := range targets {
-		if errs[k] != nil {
-			r.core.failed(i, errs[k])
+		if err != nil {
+			r.log.WarnContext(ctx, "replica not completed", "seg", r.core.seg, "node", r.core.nodes[i], "err", err)
+		}
+		if extendErrs[k] != nil {
+			r.core.failed(i, err)
+		} else {
+			r.core.sealAnswered(i, err)
 		}
 	}
 	return ctx.Err()
 }
 
-func (r *recovery) completeCopy(ctx context.Context, i int) error {
+// extend copies the batches that a replica lacks.
+func (r *recovery) extend(ctx context.Context, i int) error {
 	node, c := r.peers[i], &r.core
-	if c.copies[i].tail.Sealed {
+	if !c.short(i) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*atoll.RequestTimeout)
-	defer cancel()
-	if c.short(i) {
-		if c.copies[i].tail.Grade == wire.Absent {
-			if err := node.Create(ctx, c.seg, r.epoch, sizeFor(c.length)|Reclaim.bits()); err != nil {
-				return err
-			}
-		}
-		if err := r.copyBatches(ctx, c.seg, r.epoch, r.peers[c.source], node, c.lengthOf(i), c.length); err != nil {
+	if c.copies[i].tail.Grade == wire.Absent {
+		if err := node.Create(ctx, c.seg, r.epoch, sizeFor(c.length)|Reclaim.bits()); err != nil {
 			return err
 		}
 	}
+	return r.copyBatches(ctx, c.seg, r.epoch, r.peers[c.source], node, c.lengthOf(i), c.length)
+}
+
+func (r *recovery) seal(ctx context.Context, i int) error {
+	c := &r.core
 	length := c.length
 	if c.bugs.NoWriteBack {
 		length = min(length, c.lengthOf(i))
 	}
-	return node.Seal(ctx, c.seg, r.epoch, length)
+	return r.peers[i].Seal(ctx, c.seg, r.epoch, length)
 }
