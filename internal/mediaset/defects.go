@@ -33,6 +33,9 @@ func (v *Set) noteUnverified(rec catalog.Medium, doubt *stream.DoubtError) {
 	}
 	d := NewDefect(rec, "")
 	d.Forcible = doubt.Forcible
+	if doubt.Full {
+		d.Detail = freeSpaceHint
+	}
 	v.mu.unrecorded[key] = d
 }
 

@@ -18,13 +18,18 @@ func (v *Set) explainUnverified(rec catalog.Medium, err error) error {
 	if v.noteUnverified(rec, d); !inDoubt {
 		return err
 	}
-	return api.WithHint(err, forceHint(rec.Name, d.Forcible))
+	return api.WithHint(err, forceHint(rec.Name, d))
 }
 
+const freeSpaceHint = "free some space on the full disks"
+
 // forceHint says what to do about a volume whose replicas could not be verified.
-func forceHint(name string, forcible bool) string {
+func forceHint(name string, d *stream.DoubtError) string {
 	hint := "start the servers of the missing nodes (\"atoll node ls\")"
-	if forcible {
+	if d.Full {
+		hint = freeSpaceHint
+	}
+	if d.Forcible {
 		hint += fmt.Sprintf("; if none can come back: %q opens it from the remaining replica", "atoll volume recover "+name)
 	}
 	return hint

@@ -2,6 +2,7 @@ package stream
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/wire"
@@ -228,10 +229,16 @@ func (r *recoverCore) conclude() ([]atoll.NodeID, error) {
 		}
 		unverified = append(unverified, id)
 	}
+	r.waited = r.waited || r.lacksSpace() // A full node has answered, so no wait would have helped.
 	if !r.enough(count, clean) {
 		return nil, r.unavailable(count)
 	}
 	return unverified, nil
+}
+
+// lacksSpace reports whether a replica has failed because its disk is full.
+func (r *recoverCore) lacksSpace() bool {
+	return slices.ContainsFunc(r.copies[:], func(c recoverCopy) bool { return isNoSpace(c.err) })
 }
 
 // unavailable names the copies that are missing.
@@ -247,7 +254,7 @@ func (r *recoverCore) unavailable(count int) error {
 			missing = append(missing, fmt.Sprintf("node %v is %v", id, c.tail.Grade))
 		}
 	}
-	return &DoubtError{Seg: r.seg, Forcible: count == 1,
+	return &DoubtError{Seg: r.seg, Forcible: count == 1, Full: r.lacksSpace(),
 		text: fmt.Sprintf("recover segment %v: %d of %d replicas can vouch for its length (%v)", r.seg, count, len(r.nodes), missing)}
 }
 
@@ -256,6 +263,7 @@ func (r *recoverCore) unavailable(count int) error {
 type DoubtError struct {
 	Seg      atoll.SegmentID
 	Forcible bool // Force goes on with the one copy that there is
+	Full     bool // A replica does not count because its disk is full.
 	text     string
 }
 
