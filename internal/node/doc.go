@@ -6,6 +6,7 @@
 //
 //	super             identity of the disk (segment.Super)
 //	states            what must outlive a crash of each segment id (states.go)
+//	states.spare      space for rewriting it on a full disk (statesspare.go)
 //	lock              held by the process that serves the disk
 //	segments/ID.seg   one file for each segment
 //	slots/N           files of zeros or old bytes, ready to become segments

@@ -182,6 +182,9 @@ func (n *Node) open() (err error) {
 		}
 	}
 	n.log = n.log.With("node", uint32(n.id.Node))
+	if err := endSwap(n.fs); err != nil {
+		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)
+	}
 	loaded, err := readStates(n.fs)
 	if err != nil {
 		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)

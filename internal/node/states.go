@@ -270,14 +270,14 @@ func (l *stateLog) flush(flags uint8) error {
 	if l.err != nil {
 		return l.err
 	}
-	if l.next >= l.limit {
+	if !l.pendingFits() {
 		return l.compact()
 	}
 	l.mu.Lock()
 	list, upto := l.mu.pending, l.mu.queued
 	l.mu.pending = nil
 	l.mu.Unlock()
-	buf := host.Alloc(max(1, (len(list)+statesPer-1)/statesPer) * atoll.BlockSize)
+	buf := host.Alloc(stateBlocks(len(list)) * atoll.BlockSize)
 	defer buf.Release()
 	l.encode(buf.Bytes(), list, flags)
 	blocks := len(buf.Bytes()) / atoll.BlockSize
@@ -289,6 +289,16 @@ func (l *stateLog) flush(flags uint8) error {
 	l.durable, l.synced = upto, l.next
 	return nil
 }
+
+// pendingFits reports whether the next flush stays within the blocks that the file has.
+func (l *stateLog) pendingFits() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.next+stateBlocks(len(l.mu.pending)) <= l.limit
+}
+
+// stateBlocks returns how many blocks n entries take, at least one.
+func stateBlocks(n int) int { return max(1, (n+statesPer-1)/statesPer) }
 
 // failed takes note of an error; list was to be written. Want of space passes:
 // list waits for the next flush, which writes the same blocks again. Anything
@@ -330,7 +340,14 @@ func (l *stateLog) compact() error {
 	l.mu.Unlock()
 	slices.SortFunc(list, func(a, b state) int { return compareIDs(a.id, b.id) })
 	gen, next, synced, limit, file := l.gen, l.next, l.synced, l.limit, l.file
-	if err := l.replace(list); err != nil {
+	l.gen++
+	err := l.replace(list)
+	if err == nil {
+		_ = l.growSpare() // The next rewrite tries again.
+	} else if errors.Is(err, atoll.ErrNoSpace) && l.file == file {
+		err = l.swapWithSpare(list)
+	}
+	if err != nil {
 		err = fmt.Errorf("rewrite states: %w", err)
 		if l.file != file { // half replaced
 			l.err = err
@@ -351,12 +368,16 @@ func (l *stateLog) replace(list []state) error {
 	if err != nil {
 		return err
 	}
-	blocks := max(1, (len(list)+statesPer-1)/statesPer)
-	l.gen, l.next, l.synced = l.gen+1, 0, blocks
-	if err := l.fill(f, list, blocks); err != nil {
+	blocks := stateBlocks(len(list))
+	if err := l.fill(f, list, blocks+max(statesTail, blocks)); err != nil {
 		f.Close()
 		return err
 	}
+	return l.install(f, statesNew)
+}
+
+// install makes a file that fill has written the states file.
+func (l *stateLog) install(f host.File, name string) error {
 	old := l.file
 	l.file = f
 	if old != nil {
@@ -364,15 +385,16 @@ func (l *stateLog) replace(list []state) error {
 			return err
 		}
 	}
-	if err := l.fs.Rename(statesNew, statesFile); err != nil {
+	if err := l.fs.Rename(name, statesFile); err != nil {
 		return err
 	}
 	return l.fs.SyncDir(".")
 }
 
-// fill writes list and then zeros, and syncs.
-func (l *stateLog) fill(f host.File, list []state, blocks int) error {
-	l.limit = blocks + max(statesTail, blocks)
+// fill writes list and then zeros up to limit blocks, and syncs.
+func (l *stateLog) fill(f host.File, list []state, limit int) error {
+	blocks := stateBlocks(len(list))
+	l.next, l.synced, l.limit = 0, blocks, limit
 	buf := host.Alloc(64 * atoll.BlockSize)
 	defer buf.Release()
 	for at := 0; at < l.limit; at += 64 {
@@ -397,7 +419,7 @@ func (l *stateLog) close(clean bool) error {
 	defer func() { <-l.turn }()
 	var err error
 	if clean {
-		if l.next >= l.limit && l.err == nil {
+		if !l.pendingFits() && l.err == nil {
 			err = l.compact()
 		}
 		if err == nil {
