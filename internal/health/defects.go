@@ -120,6 +120,7 @@ func (s *Monitor) RecordCheck(ctx context.Context, rec catalog.Medium, readAll b
 	case len(r.Problems) > 0:
 		set(catalog.DefectInconsistent, "warn", r.Problems[0])
 	case readAll && len(r.Unchecked) == 0:
+		s.volumes.ForgetDamage(rec.ID)
 		unset(catalog.DefectDamaged, catalog.DefectInconsistent)
 	}
 	if r.RepairedBytes > 0 {

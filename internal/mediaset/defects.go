@@ -39,14 +39,35 @@ func (v *Set) noteUnverified(rec catalog.Medium, doubt *stream.DoubtError) {
 	v.mu.unrecorded[key] = d
 }
 
-// UnrecordedDefects returns the DefectInDoubt defects that the catalog may not have yet.
+// noteDamage remembers that no replica could serve a read.
+func (v *Set) noteDamage(rec catalog.Medium, err error) {
+	key := catalog.DefectKey{Medium: rec.ID, Code: catalog.DefectDamaged}
+	if _, known := v.cat.State().Defects[key]; known {
+		return
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.mu.unrecorded == nil {
+		v.mu.unrecorded = map[catalog.DefectKey]catalog.Defect{}
+	}
+	v.mu.unrecorded[key] = NewDefect(rec, err.Error())
+}
+
+// ForgetDamage drops unrecorded damage of a medium that has passed a full check since.
+func (v *Set) ForgetDamage(id atoll.MediumID) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	delete(v.mu.unrecorded, catalog.DefectKey{Medium: id, Code: catalog.DefectDamaged})
+}
+
+// UnrecordedDefects returns the defects that the catalog may not have yet.
 func (v *Set) UnrecordedDefects() map[catalog.DefectKey]catalog.Defect {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return maps.Clone(v.mu.unrecorded)
 }
 
-// RecordDefects moves the unrecorded DefectInDoubt defects into the catalog, in at most limit writes.
+// RecordDefects moves the unrecorded defects into the catalog, in at most limit writes.
 func (v *Set) RecordDefects(ctx context.Context, limit int) error {
 	writes := 0
 	for key, d := range v.UnrecordedDefects() {

@@ -134,9 +134,7 @@ func (v *Set) MediumOptions() medium.Options {
 
 // VolumeOptions returns the options that a medium's working state and its versions have in common.
 func (v *Set) VolumeOptions(id atoll.MediumID) volume.Options {
-	return volume.Options{
-		Cache: v.cache, Memory: v.opts.Memory, CheckpointBytes: v.opts.CheckpointBytes, Log: v.log.With("medium", id), Metrics: v.volumeMetrics,
-	}
+	return volume.Options{Cache: v.cache, Memory: v.opts.Memory, CheckpointBytes: v.opts.CheckpointBytes, Log: v.log.With("medium", id), Metrics: v.volumeMetrics, OnDamage: v.noteDamage}
 }
 
 // SetSession switches open media, and those that are opened later, to another session.

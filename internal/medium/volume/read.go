@@ -46,7 +46,7 @@ func (v *Volume) Read(ctx context.Context, p []byte, off int64) error {
 		err := v.readBytes(ctx, p, off)
 		again = era != v.era.Load() // a restore came in between: not half of each
 		if err != nil && !again {
-			return fmt.Errorf("read %d bytes at %d: %w", n, off, err)
+			return v.readFailed(ctx, fmt.Errorf("read %d bytes at %d: %w", n, off, err))
 		}
 		if again {
 			if err := v.check("read", off, n, false); err != nil {
@@ -59,6 +59,18 @@ func (v *Volume) Read(ctx context.Context, p []byte, off int64) error {
 	v.opts.Background.Note(qos.OfRead, len(p), time.Since(begun))
 	v.readOn(pages)
 	return v.serving(ctx, "read")
+}
+
+// readFailed returns err, and reports it if it means damage. Without its lease or pin,
+// a reader may only have missed that the blocks were deleted.
+func (v *Volume) readFailed(ctx context.Context, err error) error {
+	if v.opts.OnDamage == nil || v.external != nil || !moved(err) {
+		return err
+	}
+	if v.store.Serving(ctx) == nil {
+		v.opts.OnDamage(v.store.Info(), err)
+	}
+	return err
 }
 
 // readBytes reads any range: whole pages straight into p, others through a buffer. A short

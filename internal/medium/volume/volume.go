@@ -70,6 +70,9 @@ type Options struct {
 	// compacted and encoded while there is no hurry. It may be nil.
 	Background *qos.Background
 
+	// OnDamage, if set, is called when a read finds its data damaged or missing on every replica. It must not wait.
+	OnDamage func(catalogMedium, error)
+
 	Log     *slog.Logger
 	Metrics *Metrics
 }
