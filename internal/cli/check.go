@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -196,34 +197,57 @@ type checkSum struct {
 // online checks volumes of a cluster: those named, or all, also those in the trash
 // and deleted ones that clones need.
 func (s *checkSum) online(ctx context.Context, c *api.Client, names []string) error {
-	what, given := map[string]*atollv1.CheckVolumeRequest{}, len(names) > 0
+	what := map[string]*atollv1.CheckVolumeRequest{}
 	for _, name := range names {
 		what[name] = &atollv1.CheckVolumeRequest{Name: name}
 	}
-	if !given {
+	if len(names) == 0 {
 		var err error
-		if names, err = everything(ctx, c, what); err != nil {
+		if names, err = s.allExisting(ctx, c, what); err != nil {
 			return err
 		}
 	}
 	for _, name := range names {
-		one, cancel := context.WithTimeout(ctx, s.a.Timeout)
-		req := what[name]
-		req.ReadAll = s.read
-		r, err := c.Volumes.CheckVolume(one, req)
-		cancel()
-		switch {
-		case ctx.Err() != nil:
+		r, err := s.check(ctx, c, what[name])
+		if ctx.Err() != nil {
 			return ctx.Err()
-		case err != nil && !given && errors.Is(err, atoll.ErrNotExist):
-			// removed, restored or purged meanwhile
-		case err != nil:
-			s.add(name, nil, s.a.DidYouMean(ctx, c, name, err))
-		default:
-			s.add(name, r, nil)
 		}
+		s.add(name, r, s.a.DidYouMean(ctx, c, name, err))
 	}
 	return nil
+}
+
+// allExisting checks all media. ErrNotExist may mean that one was removed meanwhile, or that its segments
+// are missing. So allExisting returns those with that error that are still listed, for another check.
+func (s *checkSum) allExisting(ctx context.Context, c *api.Client, what map[string]*atollv1.CheckVolumeRequest) (again []string, _ error) {
+	names, err := everything(ctx, c, what)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		r, err := s.check(ctx, c, what[name])
+		switch {
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
+		case errors.Is(err, atoll.ErrNotExist):
+			again = append(again, name)
+		default:
+			s.add(name, r, err)
+		}
+	}
+	if len(again) == 0 {
+		return nil, nil
+	}
+	clear(what)
+	_, err = everything(ctx, c, what)
+	return slices.DeleteFunc(again, func(name string) bool { return what[name] == nil }), err
+}
+
+func (s *checkSum) check(ctx context.Context, c *api.Client, req *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.a.Timeout)
+	defer cancel()
+	req.ReadAll = s.read
+	return c.Volumes.CheckVolume(ctx, req)
 }
 
 // everything lists what there is to check, in order, and adds how to ask for it.

@@ -29,7 +29,11 @@ func (f *checkServer) CheckVolume(_ context.Context, r *atollv1.CheckVolumeReque
 		return &atollv1.CheckVolumeResponse{Blocks: 7, Unchecked: []string{"node 2 is down"}}, nil
 	case "t2":
 		return &atollv1.CheckVolumeResponse{Blocks: 9}, nil
+	case "lost":
+		return nil, fmt.Errorf("read segment 3: %w", atoll.ErrNotExist)
 	case "gone", "t1":
+		f.volumes = slices.DeleteFunc(f.volumes, func(v *atollv1.Volume) bool { return v.Name == r.Name })
+		f.trash = slices.DeleteFunc(f.trash, func(e *atollv1.TrashEntry) bool { return e.Id == r.Id })
 		return nil, fmt.Errorf("volume %q: %w", r.Name+r.Id, atoll.ErrNotExist)
 	}
 	out := &atollv1.CheckVolumeResponse{Blocks: 5}
@@ -78,6 +82,7 @@ func TestCheckAll(t *testing.T) {
 		{"a hurt away", nil, client.ExitDamaged, []string{"damaged     hurt: ", "block 3 is gone\n", "unchecked   away: ", "node 2 is down\n"}},
 		{"a away", nil, client.ExitUnavailable, []string{"consistent  a", "unchecked   away"}},
 		{"a gone", nil, 0, []string{"\n1 medium consistent\n"}}, // removed meanwhile
+		{"a gone lost", nil, client.ExitNotFound, []string{"consistent  a", "failed      lost: read segment 3"}},
 		{"a", []string{"gone"}, client.ExitNotFound, []string{"failed      gone: "}},
 		{"", nil, 0, []string{"0 media consistent"}},
 	} {
