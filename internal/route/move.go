@@ -2,6 +2,7 @@ package route
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,7 +23,24 @@ const successorWait = 2 * time.Second
 
 // ServerNamed finds the server that an operator means: by its host, the address of its API,
 // its name as a member, or the beginning of its process's id.
-func (rt *Router) ServerNamed(text string) (catalog.Process, error) {
+// It waits for an unknown one, because the cached state may lack a server that has just joined.
+func (rt *Router) ServerNamed(ctx context.Context, text string) (catalog.Process, error) {
+	ctx, cancel := context.WithTimeout(ctx, successorWait)
+	defer cancel()
+	for {
+		changed := rt.cat.Changed()
+		p, err := rt.cachedServer(text)
+		if !errors.Is(err, atoll.ErrNotExist) || ctx.Err() != nil {
+			return p, err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (rt *Router) cachedServer(text string) (catalog.Process, error) {
 	var found []catalog.Process
 	var all []string
 	for _, p := range rt.cat.State().Processes {

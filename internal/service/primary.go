@@ -39,7 +39,7 @@ func (b *Backend) findToMove(ctx context.Context, name string, r *atollv1.MoveVo
 	if err != nil {
 		return rec, err
 	}
-	to, err := b.router.ServerNamed(r.To)
+	to, err := b.router.ServerNamed(ctx, r.To)
 	if err != nil {
 		return rec, fmt.Errorf("move %q: %w", name, err)
 	}
@@ -49,7 +49,7 @@ func (b *Backend) findToMove(ctx context.Context, name string, r *atollv1.MoveVo
 
 // moveVolumeHere is MoveVolume at the primary.
 func (b *Backend) moveVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.MoveVolumeRequest) (*atollv1.Volume, error) {
-	successor, err := b.router.ServerNamed(r.To)
+	successor, err := b.router.ServerNamed(ctx, r.To)
 	if err != nil {
 		return nil, fmt.Errorf("move %q: %w", r.Name, err)
 	}

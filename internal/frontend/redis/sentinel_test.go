@@ -239,14 +239,7 @@ func TestSentinel(t *testing.T) {
 	})
 	t.Run("move", func(t *testing.T) { sentinelMove(t, first, second) })
 	t.Run("primary without Redis", func(t *testing.T) {
-		third := servertest.Join(t, first, "--redis", "none")
-		for _, s := range []*server.Server{first, second} { // A move finds its target in the cached state of the primary.
-			eventually(t, "the new server to be known", func() bool {
-				_, err := s.Env().Router.ServerNamed(third.APIAddr())
-				return err == nil
-			})
-		}
-		moveTo(t, first, "jobs", third)
+		moveTo(t, first, "jobs", servertest.Join(t, first, "--redis", "none"))
 		dialMaster(t, dialRedis(t, second).master("jobs")).want("named", "GET k")
 	})
 }
