@@ -109,12 +109,11 @@ func TestDiskFilledByAnother(t *testing.T) {
 		}
 		return sum
 	}
-	hasBallast := func(size int64) bool {
-		info, err := os.Stat(filepath.Join(disk, "node", "slots", "ballast"))
-		return err == nil && info.Size() >= size
-	}
 	leaveFree(t, disk, 100<<20)
-	eventually(t, "there is a ballast", func() bool { return hasBallast(12 << 20) })
+	eventually(t, "there is a ballast", func() bool {
+		info, err := os.Stat(filepath.Join(disk, "node", "slots", "ballast"))
+		return err == nil && info.Size() >= 12<<20
+	})
 	leaveFree(t, disk, 0)
 	s.kill()
 	s.start()
@@ -135,13 +134,6 @@ func TestDiskFilledByAnother(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			return held() == before
 		})
-		if !hasBallast(10 << 20) { // Compaction can use it up, and free too little for a new one.
-			other, err := os.Stat(filepath.Join(disk, "other"))
-			must(t, err)
-			must(t, os.Truncate(filepath.Join(disk, "other"), other.Size()-48<<20))
-			took := eventually(t, "the ballast is rebuilt", func() bool { return hasBallast(12 << 20) })
-			t.Logf("before %s, the ballast was rebuilt in %v", step.name, took)
-		}
 		leaveFree(t, disk, 0)
 		step.do()
 		took := eventually(t, step.name+" frees space", func() bool { return held() < before-each/2 })

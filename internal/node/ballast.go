@@ -23,6 +23,9 @@ type ballast struct {
 	n    *Node
 	lock chan struct{} // The lock is held while the file is changed.
 	size atomic.Int64
+
+	spent    atomic.Bool  // A piece was released, and the ballast has not been whole since.
+	creating atomic.Int64 // Segments of this many bytes are being created.
 }
 
 func openBallast(n *Node) (*ballast, error) {
@@ -31,6 +34,7 @@ func openBallast(n *Node) (*ballast, error) {
 	for _, f := range files {
 		if slotsDir+"/"+f.Name == ballastFile {
 			b.size.Store(f.Size)
+			b.spent.Store(true) // The first refill finds out.
 		}
 	}
 	return b, err
@@ -57,12 +61,45 @@ func (b *ballast) grow() error {
 	b.lock <- struct{}{}
 	defer func() { <-b.lock }()
 	keep, size := min(atoll.ReservesFor(b.n.capacity(disk)).Users, 4*maxBallast), b.size.Load()
-	piece := min(b.whole(disk)-size, free-keep, ballastStep) &^ (atoll.BlockSize - 1)
+	return b.extend(min(b.whole(disk)-size, free-keep, ballastStep))
+}
+
+// refill gives a spent ballast up to n bytes that the node has just freed. Otherwise each compaction
+// would turn a piece of it into free space, which other programs can take.
+func (b *ballast) refill(n int64) {
+	if !b.wantsRefill() {
+		return
+	}
+	b.lock <- struct{}{}
+	defer func() { <-b.lock }()
+	keep := ballastSlack + b.creating.Load() + b.n.unwritten()
+	disk, free, err := b.n.fs.Space()
+	if err == nil {
+		err = b.extend(min(n, b.whole(disk)-b.size.Load(), free-keep))
+		if b.whole(disk)-b.size.Load() < atoll.BlockSize {
+			b.spent.Store(false)
+		}
+	}
+	if err != nil {
+		b.n.log.Debug("ballast not refilled", "err", err)
+	}
+}
+
+func (b *ballast) wantsRefill() bool { return b.spent.Load() && !b.n.opts.NoPrewrite }
+
+// extend adds the whole blocks of a piece to the file. The lock is held.
+func (b *ballast) extend(piece int64) error {
+	piece &^= atoll.BlockSize - 1
 	if piece <= 0 {
 		return nil
 	}
+	size := b.size.Load()
 	f, err := b.n.fs.Open(ballastFile)
 	if errors.Is(err, atoll.ErrNotExist) {
+		if b.spent.Swap(false) { // The file was removed by hand, to free its space.
+			b.size.Store(0)
+			return nil
+		}
 		f, err = b.n.fs.Create(ballastFile)
 	}
 	if err != nil {
@@ -91,6 +128,7 @@ func (b *ballast) release(n int64) bool {
 	if err == nil {
 		if err = f.Truncate(left); err == nil {
 			b.size.Store(left)
+			b.spent.Store(true)
 			err = f.Sync() // Some file systems reuse the blocks only after a sync.
 		}
 		err = errors.Join(err, f.Close())

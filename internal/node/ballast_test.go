@@ -76,6 +76,34 @@ func TestBallastIsKeptToTheEnd(t *testing.T) {
 	})
 }
 
+// What a compaction frees goes back to the ballast before another program can take it.
+func TestBallastOutlastsCompactions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 64 << 20
+		d := memDisk(t, 1)
+		d.SetSize(size / 5)
+		f, err := d.Create(ballastFile)
+		must(t, err)
+		must(t, writeZeros(f, 0, 4<<20, nil))
+		must(t, f.Close())
+		n := openNode(t, others{d, size}, func(o *Options) { o.NoPrewrite = false })
+		for i := 1; i <= 12; i++ {
+			must(t, n.Create(bg(), testSeg(i), 1, 128|wire.Reserve|wire.Reclaim))
+			if i > 1 { // The ballast must leave the new segment its space.
+				must(t, n.Delete(bg(), testSeg(i-1), 1))
+			}
+			must(t, newWriter(testSeg(i), 1).append(n, 124))
+			must(t, n.Seal(bg(), testSeg(i), 1, 125))
+			total, free, err := d.Space()
+			must(t, err)
+			d.SetSize(total - free + min(free, ballastSlack))
+		}
+		if got := n.ballast.size.Load(); got < 3<<20 {
+			t.Errorf("%d bytes of the ballast are left", got)
+		}
+	})
+}
+
 // others simulates a larger disk, whose additional space other programs have filled.
 type others struct {
 	host.FS

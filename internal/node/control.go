@@ -84,6 +84,8 @@ func (n *Node) createMissing(s *seg, epoch atoll.Epoch) error {
 // cannot be written: the next open finds it. class has the bits that let it
 // go beyond the high-water mark.
 func (n *Node) create(st state, class atoll.BlockNo) error {
+	n.ballast.creating.Add(st.size.Bytes())
+	defer n.ballast.creating.Add(-st.size.Bytes())
 	slot, err := n.reserve(st.size, class)
 	if err != nil {
 		return err

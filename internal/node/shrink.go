@@ -110,9 +110,13 @@ func (n *Node) shrinkIfTight(s *seg) {
 // cut makes a sealed segment and its file as small as is worth it. The caller has its turn.
 func (n *Node) cut(s *seg) error {
 	if size, worth := s.shrunk(); worth {
+		s.mu.Lock()
+		freed := s.mu.st.size - size
+		s.mu.Unlock()
 		if err := n.setSize(s, size); err != nil {
 			return err
 		}
+		defer n.ballast.refill(freed.Bytes())
 	}
 	if _, sealed := s.sealedAt(); !sealed {
 		return nil

@@ -196,7 +196,8 @@ func (s *slots) add(path string, size atoll.BlockNo) {
 // after a crash, its tombstone deletes it (S4), and who takes the slot syncs.
 func (s *slots) recycle(id atoll.SegmentID, st state) error {
 	n := s.n
-	if s.bytes()+st.size.Bytes() > s.keep() || !s.patch(id, st) {
+	if n.ballast.wantsRefill() || s.bytes()+st.size.Bytes() > s.keep() || !s.patch(id, st) {
+		defer n.ballast.refill(st.size.Bytes())
 		return n.fs.Remove(segmentPath(id))
 	}
 	path := s.name()

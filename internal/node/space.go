@@ -124,6 +124,20 @@ func (n *Node) unreserveBytes(size int64) {
 	n.mu.Unlock()
 }
 
+// unwritten returns how much the files of open segments may still grow. Those from before a crash have lost their writers.
+func (n *Node) unwritten() (sum int64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, s := range n.mu.segs {
+		s.mu.Lock()
+		if s.mu.st.flags&(sealed|prewritten|unclean) == 0 {
+			sum += s.mu.st.size.Bytes() - s.mu.tail.next.Bytes()
+		}
+		s.mu.Unlock()
+	}
+	return sum
+}
+
 // lookForRoom lets a node that met a full disk try again once the disk says that
 // it has room: others may have freed it.
 func (n *Node) lookForRoom() {
