@@ -44,7 +44,8 @@
 //   - D6: The new member's process does the rest, by the rules H1 to H8 of package
 //     heal, and makes it a member. So repair goes on while no controller is
 //     elected. A move is cancelled when the old member is back, or not to be
-//     drained any more, or when the new one fails; what was copied by then is
+//     drained any more, or when the new one fails. The move of a live member also
+//     gives way to the replacement of a lost one. What was copied by then is
 //     used when the move begins again, or evicted by rule H5.
 //
 //   - D7: Members that are closer together than they need be, from a time of fewer

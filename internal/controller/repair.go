@@ -245,6 +245,15 @@ func (r *repairer) needs(set catalog.Copyset) int {
 	return needs(r.st, set)
 }
 
+// blocked reports whether a set has a member that cannot be read, is due to be replaced, and is in no move yet.
+// The set's other moves wait for that member's answer (heal H3), so it has to go first.
+func (r *repairer) blocked(set catalog.Copyset) bool {
+	alone := readableMembers(r.st, set) <= r.needs(set)
+	return slices.ContainsFunc(set.Nodes, func(id atoll.NodeID) bool {
+		return !set.Leaving(id) && !readable(r.st.Nodes[id]) && r.fate(id, alone) != ""
+	})
+}
+
 // wants lists the members of a set that are to be replaced.
 func (r *repairer) wants(set catalog.Copyset) (out []want) {
 	left, reads, need := r.left(set), readableMembers(r.st, set), needs(r.st, set)
@@ -263,7 +272,8 @@ func (r *repairer) wants(set catalog.Copyset) (out []want) {
 		if reads == 0 || len(set.Nodes) > 1 && (stay <= 1 || left == 0) || len(set.Nodes) == 1 && !readable(r.st.Nodes[id]) {
 			continue
 		}
-		if len(set.Nodes) > 1 && left == 1 && readable(r.st.Nodes[id]) {
+		last := len(set.Nodes) > 1 && left == 1
+		if readable(r.st.Nodes[id]) && (last || r.blocked(set)) {
 			continue
 		}
 		out = append(out, want{set, id, why, left - need})
@@ -276,8 +286,7 @@ func (r *repairer) wants(set catalog.Copyset) (out []want) {
 
 // review cancels moves that have no sense any more.
 func (r *repairer) review(set catalog.Copyset) {
-	alone := readableMembers(r.st, set) <= r.needs(set)
-	lost := func(id atoll.NodeID) bool { return r.fate(id, alone) == catalog.MoveLost }
+	blocked := r.blocked(set)
 	for _, m := range set.Moves {
 		to, old := r.st.Nodes[m.New], r.st.Nodes[m.Old]
 		back := m.Old != 0 && readable(old) && old.State == catalog.NodeActive && !old.Report.ReadOnly
@@ -290,7 +299,7 @@ func (r *repairer) review(set catalog.Copyset) {
 		case r.space.overfills(set, to):
 			why = "the new member has too little free space"
 			r.space.coming[m.New] -= r.space.toCopy(set, m.New)
-		case m.Why == catalog.MoveBalance && slices.ContainsFunc(others(set.Nodes, m.Old), lost):
+		case blocked && (m.Old == 0 || readable(old)):
 			why = "another member is lost"
 		case m.Why == catalog.MoveBalance && back && r.losing:
 			why = "repair comes first"
