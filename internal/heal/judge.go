@@ -32,6 +32,16 @@ type verdict struct {
 // done reports whether the new member holds everything.
 func (v *verdict) done() bool { return len(v.jobs)+len(v.waiting)+len(v.silent) == 0 }
 
+// removedLeave returns the set with its removed members as leaving ones, even if no node can replace them yet (H3).
+func removedLeave(st *catalog.State, set catalog.Copyset) catalog.Copyset {
+	for _, id := range set.Nodes {
+		if st.Nodes[id].State == catalog.NodeRemoved {
+			set.Moves = append(slices.Clip(set.Moves), catalog.Move{Old: id})
+		}
+	}
+	return set
+}
+
 // judge decides, from what the members of a set hold, what its new member id is
 // to copy. verified are its copies that were read back. lives tells of a member
 // that is on its way out whether it has to answer. recorded holds what Media.Lengths

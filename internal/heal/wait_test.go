@@ -164,3 +164,21 @@ func TestWaitIsReported(t *testing.T) {
 		}
 	})
 }
+
+// Two members are gone and there is one spare node, so one of them is in no move.
+func TestRemovedMemberHoldsUpNoMove(t *testing.T) {
+	for removed, finishes := range map[int]bool{2: true, 3: false} {
+		withDrain(t, func(d *drain) {
+			d.must(d.medium.Close(d.t.Context()))
+			for _, id := range d.set.Nodes[:removed] {
+				d.Kill(id)
+				d.must(d.owner.Catalog.SetNodeState(d.t.Context(), id, catalog.NodeRemoved))
+			}
+			h := d.run()
+			defer h.Close()
+			if d.finished() != finishes || d.holds(d.heir) != finishes {
+				d.t.Errorf("%d removed: finished %v, copied %v: %+v", removed, d.finished(), d.holds(d.heir), d.stall(h))
+			}
+		})
+	}
+}

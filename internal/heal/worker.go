@@ -130,7 +130,7 @@ func (w *worker) pass(ctx context.Context, st *catalog.State, sets []catalog.Cop
 	known := lookup{}
 	for i, set := range sets {
 		decide := func(recorded map[atoll.SegmentID]atoll.BlockNo) verdict {
-			v := judge(set, w.id, lists, w.verified, recorded, func(id atoll.NodeID) bool { return lives(st, id) })
+			v := judge(removedLeave(st, set), w.id, lists, w.verified, recorded, func(id atoll.NodeID) bool { return lives(st, id) })
 			v.waiting = slices.DeleteFunc(v.waiting, func(s atoll.SegmentID) bool { return w.ignore(ctx, known, s) })
 			return v
 		}
