@@ -21,20 +21,13 @@ type Absence struct {
 // voters are the servers whose etcd members vote; there are none with an external etcd.
 func JudgeAbsence(st *catalog.State, host string, voters []string) (a Absence) {
 	rest := without(st, func(h string) bool { return h == host || st.Maintenance.Has(h) })
-	votes := 0
-	for _, member := range voters {
-		if anyProcess(rest, func(p catalog.Process) bool { return p.Member == member }) {
-			votes++
-		}
-	}
-	if len(voters) > 0 && votes <= len(voters)/2 {
-		a.Obstacles = append(a.Obstacles, fmt.Sprintf("%d of %d controllers would run, which is no quorum", votes, len(voters)))
-	}
+	a.judgeQuorum(rest, voters)
 	if anyProcess(st, isGateway) && !anyProcess(rest, isGateway) {
 		a.Obstacles = append(a.Obstacles, "no gateway would be left to serve the media")
 	}
 	if nodes := HostNodes(st, host); len(nodes) > 0 {
-		a.judgeData(rest, nodes)
+		data := judgeGateways(rest, nodes)
+		a.Obstacles, a.Warnings = append(a.Obstacles, data.Obstacles...), append(a.Warnings, data.Warnings...)
 	}
 	for _, id := range HostNodes(st, host) {
 		if gone(st.Nodes[id]) {
@@ -48,6 +41,61 @@ func JudgeAbsence(st *catalog.State, host string, voters []string) (a Absence) {
 		a.Obstacles = append(a.Obstacles, "hosts in maintenance count as down: "+strings.Join(others, ", "))
 	}
 	return a
+}
+
+// judgeQuorum adds an obstacle unless a majority of the voters run in rest and reach each other.
+func (a *Absence) judgeQuorum(rest *catalog.State, voters []string) {
+	running := map[string]*catalog.Process{}
+	for _, p := range rest.Processes {
+		if slices.Contains(voters, p.Member) {
+			running[p.Member] = &p
+		}
+	}
+	// Probes do not cover etcd's port, but a controller reports that it is cut off there.
+	cutOff := func(p *catalog.Process) bool { return slices.ContainsFunc(p.Problems, hasCode("controller-cut-off")) }
+	linked := mostLinked(slices.DeleteFunc(slices.Collect(maps.Values(running)), cutOff))
+	switch {
+	case len(voters) == 0:
+	case len(running) <= len(voters)/2:
+		a.Obstacles = append(a.Obstacles, fmt.Sprintf("%d of %d controllers would run, which is no quorum", len(running), len(voters)))
+	case linked <= len(voters)/2:
+		a.Obstacles = append(a.Obstacles, fmt.Sprintf("broken links would leave only %d of %d controllers connected, which is no quorum", linked, len(voters)))
+	}
+}
+
+// mostLinked returns the size of the largest group of servers that all reach each other. It tries
+// every group, which suits the few controllers.
+func mostLinked(servers []*catalog.Process) (most int) {
+	for i, p := range servers {
+		peers := slices.DeleteFunc(slices.Clone(servers[i+1:]), func(q *catalog.Process) bool { return !p.Linked(q) })
+		most = max(most, 1+mostLinked(peers))
+	}
+	return most
+}
+
+// judgeGateways is judgeData for the gateway that is best off, with the nodes that it cannot reach as down.
+func judgeGateways(rest *catalog.State, nodes []atoll.NodeID) (best Absence) {
+	connected := func(p catalog.Process) bool { return isGateway(p) && len(p.Unreachable) == 0 }
+	if anyProcess(rest, connected) || !anyProcess(rest, isGateway) {
+		best.judgeData(rest, nodes)
+		return best
+	}
+	var all []Absence
+	for _, p := range rest.Processes {
+		if !isGateway(p) {
+			continue
+		}
+		view := *rest
+		view.Nodes = maps.Clone(rest.Nodes)
+		for id, n := range view.Nodes {
+			n.Up = n.Up && p.Reaches(n.Addr)
+			view.Nodes[id] = n
+		}
+		var a Absence
+		a.judgeData(&view, nodes)
+		all = append(all, a)
+	}
+	return slices.MinFunc(all, func(a, b Absence) int { return len(a.Obstacles) - len(b.Obstacles) })
 }
 
 // judgeData adds what becomes of the data when the nodes are down, as they are in rest.

@@ -20,6 +20,16 @@ func withGateways(st *catalog.State) *catalog.State {
 	return st
 }
 
+// cutLink has the server of one node report that it cannot reach those of others.
+func cutLink(st *catalog.State, from byte, to ...atoll.NodeID) {
+	p := st.Processes[atoll.UUID{from}]
+	for _, id := range to {
+		change(st, id, func(n *catalog.Node) { n.Addr = n.Host })
+		p.Unreachable = append(p.Unreachable, st.Nodes[id].Addr)
+	}
+	st.Processes[p.ID] = p
+}
+
 func TestJudgeAbsence(t *testing.T) {
 	for name, c := range map[string]struct {
 		change            func(*catalog.State)
@@ -36,6 +46,19 @@ func TestJudgeAbsence(t *testing.T) {
 		"the last gateway": {change: func(st *catalog.State) {
 			st.Processes = map[atoll.UUID]catalog.Process{{1}: st.Processes[atoll.UUID{1}]}
 		}, obstacle: "no gateway"},
+		"the other controllers are apart": {change: func(st *catalog.State) { cutLink(st, 2, 3) }, obstacle: "1 of 3 controllers"},
+		"its own link is broken":          {change: func(st *catalog.State) { cutLink(st, 2, 1) }},
+		"only etcd's port is blocked": {change: func(st *catalog.State) {
+			p := st.Processes[atoll.UUID{3}]
+			p.Problems = []catalog.Problem{{Code: "controller-cut-off"}}
+			st.Processes[p.ID] = p
+		}, obstacle: "1 of 3 controllers"},
+		"no other gateway reaches a replica": {change: func(st *catalog.State) {
+			set(st, 2, 1, 4)
+			cutLink(st, 2, 4)
+			cutLink(st, 3, 4)
+			cutLink(st, 4, 2, 3)
+		}, obstacle: "cannot be read", warning: "some media need 3 replicas"},
 		"an older server": {change: func(st *catalog.State) { st.Processes[atoll.UUID{9}] = catalog.Process{Level: 5} }, warning: "older releases"},
 		"a medium lacks replicas": {change: func(st *catalog.State) {
 			st.Defects[catalog.DefectKey{Code: catalog.DefectIncomplete}] = catalog.Defect{}
