@@ -28,6 +28,7 @@ type Backend interface {
 	Status(ctx context.Context) (*atollv1.GetStatusResponse, error)
 	Nodes(ctx context.Context) ([]*atollv1.Node, error)
 	SetNode(ctx context.Context, req *atollv1.SetNodeRequest) (*atollv1.Node, error)
+	ListLosses(ctx context.Context, req *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error)
 	AddDisk(ctx context.Context, req *atollv1.AddDiskRequest) (*atollv1.Node, error)
 	FinalizeUpgrade(ctx context.Context, req *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
 	Config(ctx context.Context) ([]*atollv1.Setting, error)

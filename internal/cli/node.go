@@ -78,24 +78,6 @@ that one, and leaves the removal to you.`,
 			return err
 		},
 	}
-	remove := &cobra.Command{
-		Use:   "remove ID",
-		Short: "Remove a node from the cluster permanently",
-		Long: `Remove a node from the cluster permanently. A node that is up must be drained
-first. For a node that is down, repair onto other nodes starts immediately.
-Removal is refused if it would lose data. To reuse the disk, empty it and run
-"atoll node add". If the whole machine is leaving, also revoke its server with
-"atoll certificate revoke".`,
-		Args:    cobra.ExactArgs(1),
-		Example: "  atoll node remove 3",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			n, err := a.setNode(cmd, args[0], "removed", "0", false)
-			if err == nil {
-				a.Hint("node %d is removed", n.Id)
-			}
-			return err
-		},
-	}
 	add := &cobra.Command{
 		Use:   "add DIRECTORY",
 		Short: "Add a disk to a running server as a new node",
@@ -126,7 +108,7 @@ be unmounted.`,
 		},
 	}
 	add.Flags().StringVar(&class, "class", "", "disk class, such as ssd or hdd (default: as detected)")
-	return []*cobra.Command{add, drain, undrain, replace, remove}
+	return []*cobra.Command{add, drain, undrain, replace, a.nodeRemove()}
 }
 
 func nodeID(text string) (uint32, error) {

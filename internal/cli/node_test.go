@@ -31,3 +31,36 @@ func TestDrainProgress(t *testing.T) {
 		t.Errorf("exit code %d:\n%s", code, text)
 	}
 }
+
+// lossyServer has a node without which two media lose data.
+type lossyServer struct {
+	fakeServer
+	removed atomic.Bool
+}
+
+func (s *lossyServer) ListLosses(context.Context, *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error) {
+	return &atollv1.ListLossesResponse{Losses: []*atollv1.Loss{
+		{Name: "a", Kind: "volume", State: "live", Extent: "part", Bytes: 8 << 20}, {Name: "b", Kind: "fs", State: "trashed", Extent: "all"},
+	}}, nil
+}
+
+func (s *lossyServer) SetNode(_ context.Context, r *atollv1.SetNodeRequest) (*atollv1.Node, error) {
+	s.removed.Store(r.Lost)
+	return &atollv1.Node{Id: r.Id}, nil
+}
+
+func TestRemoveLostNodeAsks(t *testing.T) {
+	s := &lossyServer{}
+	serveFake(t, s)
+	const want = "KIND    LOSES        NAME\nvolume  about 8 MiB  a\nfs      everything   b (in the trash)\n"
+	for _, c := range []struct {
+		flags   string
+		code    int
+		removes bool
+	}{{"-n", 0, false}, {"--lost", 2, false}, {"--lost -y -n", 0, false}, {"--lost -y", 0, true}} {
+		code, out, text := run(t, strings.Fields("node remove 3 "+c.flags)...)
+		if code != c.code || out != want || s.removed.Load() != c.removes {
+			t.Errorf("%s: exit code %d, removed %v:\n%s%s", c.flags, code, s.removed.Load(), out, text)
+		}
+	}
+}

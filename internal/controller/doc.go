@@ -69,6 +69,9 @@
 //     counted, and is cancelled if writes take that space. A set of more than 1/32 of the target's disk,
 //     or more than fits there, is split first (catalog K9). Sets that need no move are never split.
 //
+//   - D12: A copyset that has lost all its members gets a new one without copying, if no head or manifest
+//     lists a segment on it in a search that began after that move was settled. D4 replaces the others.
+//
 // Copysets of K+M members, for the codes that media want, are made like any others.
 // Encoders put shards on sets of their own with the same members (catalog.ShardCopyset).
 package controller

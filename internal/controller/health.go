@@ -260,20 +260,19 @@ func (h *judge) moves() {
 
 // copysets finds those of which no member can be read, or of shards too few.
 func (h *judge) copysets() {
-	dark, torn := 0, 0
+	var dark, torn []catalog.Copyset
 	for _, set := range h.st.Copysets {
 		if n := readableMembers(h.st, set); n == 0 {
-			dark++
+			dark = append(dark, set)
 		} else if n < needs(h.st, set) {
-			torn++
+			torn = append(torn, set)
 		}
 	}
-	const fix = `start the servers of the nodes that "atoll node ls" shows as down, and mount their disks`
-	if torn > 0 {
-		h.add(critical, "shards-unreadable", fix, "erasure-coded data with too many shards on the missing nodes cannot be read")
+	if len(torn) > 0 {
+		h.add(critical, "shards-unreadable", fixUnreadable(h.st, torn), "erasure-coded data with too many shards on the missing nodes cannot be read")
 	}
-	if dark > 0 {
-		h.add(critical, "data-unreadable", fix, "data that is stored only on the missing nodes cannot be read")
+	if len(dark) > 0 {
+		h.add(critical, "data-unreadable", fixUnreadable(h.st, dark), "data that is stored only on the missing nodes cannot be read")
 	}
 }
 

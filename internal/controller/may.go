@@ -120,32 +120,23 @@ func drainable(st *catalog.State, ids []atoll.NodeID) (held, fits int64) {
 	return held, fits
 }
 
-// MayRemove returns why a node cannot be removed without losing data, or nil.
+// MayRemove returns why a node cannot be removed without losing data, or nil. The state does not show
+// which copysets are empty, so ErrUnavailable means only that data may be lost.
 func MayRemove(st *catalog.State, id atoll.NodeID) error {
 	n, is := st.Nodes[id]
 	if !is {
 		return fmt.Errorf("remove node %v: %w", id, atoll.ErrNotExist)
 	}
-	in, alone := 0, 0
+	member := false
 	for _, set := range st.Copysets {
-		if !slices.Contains(set.Nodes, id) {
-			continue
-		}
-		in++
-		others := readableMembers(st, set)
-		if readable(n) {
-			others--
-		}
-		if others < needs(st, set) {
-			alone++
-		}
+		member = member || slices.Contains(set.Nodes, id)
 	}
 	switch {
-	case in == 0:
+	case !member:
 		return nil
-	case !gone(n):
+	case readable(n):
 		return fmt.Errorf("remove node %v: it may still hold data; drain it first: %w", id, atoll.ErrBusy)
-	case alone > 0:
+	case len(UnreadableWithout(st, id)) > 0:
 		return fmt.Errorf("remove node %v: too few other nodes with its data can be read, so that data would be lost: %w", id, atoll.ErrUnavailable)
 	}
 	return nil

@@ -114,6 +114,7 @@ func TestRights(t *testing.T) {
 		{true, false, &atollv1.CertifyUserRequest{Name: "alice"}},
 		{false, false, &atollv1.AddDiskRequest{Path: "/x"}},
 		{false, false, &atollv1.SetConfigRequest{}},
+		{false, false, &atollv1.ListLossesRequest{}},
 		{false, false, &atollv1.FinalizeUpgradeRequest{}},
 		{false, false, &atollv1.DrainHostRequest{}},
 		{false, false, &atollv1.StartMaintenanceRequest{}},

@@ -77,6 +77,9 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 		if q.DiskClass != nil {
 			return []catalog.Event{{Kind: "call", Text: "set class of node to " + cmp.Or(className(*q.DiskClass), "the detected one"), Object: fmt.Sprintf("node %d", q.Id)}}
 		}
+		if q.Lost && q.State == string(catalog.NodeRemoved) {
+			return []catalog.Event{{Kind: "call", Level: "warn", Text: "remove node as lost", Object: fmt.Sprintf("node %d", q.Id)}}
+		}
 		return []catalog.Event{{Kind: "call", Text: "set node to " + q.State, Object: fmt.Sprintf("node %d", q.Id)}}
 	}
 	if e, is := b.remoteEvent(ctx, c); is {

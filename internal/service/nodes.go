@@ -42,8 +42,8 @@ func (b *Backend) SetNode(ctx context.Context, r *atollv1.SetNodeRequest) (*atol
 			}
 		}
 	case catalog.NodeRemoved:
-		if err = controller.MayRemove(st, id); err != nil {
-			return nil, api.WithHint(err, fmt.Sprintf(`"atoll node drain %d --wait" moves its data to other nodes`, id))
+		if err = b.checkRemoval(ctx, id, r.Lost); err != nil {
+			return nil, err
 		}
 	default:
 		return nil, fmt.Errorf("state %q: want active, draining or removed: %w", r.State, atoll.ErrInvalid)

@@ -84,6 +84,9 @@ const (
 	ClusterServiceListNodesProcedure = "/atoll.v1.ClusterService/ListNodes"
 	// ClusterServiceSetNodeProcedure is the fully-qualified name of the ClusterService's SetNode RPC.
 	ClusterServiceSetNodeProcedure = "/atoll.v1.ClusterService/SetNode"
+	// ClusterServiceListLossesProcedure is the fully-qualified name of the ClusterService's ListLosses
+	// RPC.
+	ClusterServiceListLossesProcedure = "/atoll.v1.ClusterService/ListLosses"
 	// ClusterServiceAddDiskProcedure is the fully-qualified name of the ClusterService's AddDisk RPC.
 	ClusterServiceAddDiskProcedure = "/atoll.v1.ClusterService/AddDisk"
 	// ClusterServiceGetConfigProcedure is the fully-qualified name of the ClusterService's GetConfig
@@ -453,8 +456,11 @@ type ClusterServiceClient interface {
 	// ListNodes lists the storage nodes.
 	ListNodes(context.Context, *atollv1.ListNodesRequest) (*atollv1.ListNodesResponse, error)
 	// SetNode drains, undrains or removes a storage node. What would
-	// lose data is refused.
+	// lose data is refused, unless the node is declared lost.
 	SetNode(context.Context, *atollv1.SetNodeRequest) (*atollv1.Node, error)
+	// ListLosses lists the media that lose data with a node that is down or removed.
+	// Other nodes that are down count as lost too.
+	ListLosses(context.Context, *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error)
 	// AddDisk adds a directory to the answering server as a storage node, permanently.
 	// An empty directory is formatted, even if it held a node before.
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
@@ -503,6 +509,12 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			httpClient,
 			baseURL+ClusterServiceSetNodeProcedure,
 			connect.WithSchema(clusterServiceMethods.ByName("SetNode")),
+			connect.WithClientOptions(opts...),
+		),
+		listLosses: connect.NewClient[atollv1.ListLossesRequest, atollv1.ListLossesResponse](
+			httpClient,
+			baseURL+ClusterServiceListLossesProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("ListLosses")),
 			connect.WithClientOptions(opts...),
 		),
 		addDisk: connect.NewClient[atollv1.AddDiskRequest, atollv1.Node](
@@ -561,6 +573,7 @@ type clusterServiceClient struct {
 	getStatus       *connect.Client[atollv1.GetStatusRequest, atollv1.GetStatusResponse]
 	listNodes       *connect.Client[atollv1.ListNodesRequest, atollv1.ListNodesResponse]
 	setNode         *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
+	listLosses      *connect.Client[atollv1.ListLossesRequest, atollv1.ListLossesResponse]
 	addDisk         *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
 	getConfig       *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
 	setConfig       *connect.Client[atollv1.SetConfigRequest, atollv1.SetConfigResponse]
@@ -592,6 +605,15 @@ func (c *clusterServiceClient) ListNodes(ctx context.Context, req *atollv1.ListN
 // SetNode calls atoll.v1.ClusterService.SetNode.
 func (c *clusterServiceClient) SetNode(ctx context.Context, req *atollv1.SetNodeRequest) (*atollv1.Node, error) {
 	response, err := c.setNode.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListLosses calls atoll.v1.ClusterService.ListLosses.
+func (c *clusterServiceClient) ListLosses(ctx context.Context, req *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error) {
+	response, err := c.listLosses.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -677,8 +699,11 @@ type ClusterServiceHandler interface {
 	// ListNodes lists the storage nodes.
 	ListNodes(context.Context, *atollv1.ListNodesRequest) (*atollv1.ListNodesResponse, error)
 	// SetNode drains, undrains or removes a storage node. What would
-	// lose data is refused.
+	// lose data is refused, unless the node is declared lost.
 	SetNode(context.Context, *atollv1.SetNodeRequest) (*atollv1.Node, error)
+	// ListLosses lists the media that lose data with a node that is down or removed.
+	// Other nodes that are down count as lost too.
+	ListLosses(context.Context, *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error)
 	// AddDisk adds a directory to the answering server as a storage node, permanently.
 	// An empty directory is formatted, even if it held a node before.
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
@@ -723,6 +748,12 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 		ClusterServiceSetNodeProcedure,
 		svc.SetNode,
 		connect.WithSchema(clusterServiceMethods.ByName("SetNode")),
+		connect.WithHandlerOptions(opts...),
+	)
+	clusterServiceListLossesHandler := connect.NewUnaryHandlerSimple(
+		ClusterServiceListLossesProcedure,
+		svc.ListLosses,
+		connect.WithSchema(clusterServiceMethods.ByName("ListLosses")),
 		connect.WithHandlerOptions(opts...),
 	)
 	clusterServiceAddDiskHandler := connect.NewUnaryHandlerSimple(
@@ -781,6 +812,8 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 			clusterServiceListNodesHandler.ServeHTTP(w, r)
 		case ClusterServiceSetNodeProcedure:
 			clusterServiceSetNodeHandler.ServeHTTP(w, r)
+		case ClusterServiceListLossesProcedure:
+			clusterServiceListLossesHandler.ServeHTTP(w, r)
 		case ClusterServiceAddDiskProcedure:
 			clusterServiceAddDiskHandler.ServeHTTP(w, r)
 		case ClusterServiceGetConfigProcedure:
@@ -816,6 +849,10 @@ func (UnimplementedClusterServiceHandler) ListNodes(context.Context, *atollv1.Li
 
 func (UnimplementedClusterServiceHandler) SetNode(context.Context, *atollv1.SetNodeRequest) (*atollv1.Node, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.SetNode is not implemented"))
+}
+
+func (UnimplementedClusterServiceHandler) ListLosses(context.Context, *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.ListLosses is not implemented"))
 }
 
 func (UnimplementedClusterServiceHandler) AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error) {

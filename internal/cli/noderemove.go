@@ -1,0 +1,103 @@
+package cli
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
+)
+
+func (a *App) nodeRemove() *cobra.Command {
+	var lost, dryRun, yes bool
+	cmd := &cobra.Command{
+		Use:   "remove ID",
+		Short: "Remove a node from the cluster permanently",
+		Long: `Remove a node from the cluster permanently. A node that is up must be drained
+first. For a node that is down, repair onto other nodes starts immediately.
+To reuse the disk, empty it and run "atoll node add". If the whole machine is
+leaving, also revoke its server with "atoll certificate revoke".
+
+Removal is refused if it would lose data. With --lost, the command lists the
+affected media and asks. The cluster never reads the disk again, even if it
+comes back.`,
+		Args:    cobra.ExactArgs(1),
+		Example: "  atoll node remove 3\n  atoll node remove 3 --lost",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			id, err := nodeID(args[0])
+			if err != nil {
+				return err
+			}
+			affected := 0
+			if lost || dryRun {
+				affected, err = a.showLosses(cmd.Context(), id)
+				if err != nil || dryRun {
+					return err
+				}
+			}
+			if lost && !yes {
+				ok, err := a.confirm("give up the data of node %d?", id)
+				if err != nil || !ok {
+					return err
+				}
+			}
+			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+				if _, err := c.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: id, State: "removed", Lost: lost}); err != nil {
+					return err
+				}
+				a.Hint("node %d is removed", id)
+				if affected > 0 {
+					a.Hint("delete the listed media, also from the trash, and restore their copies")
+				}
+				return nil
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&lost, "lost", false, "remove a dead disk even if media lose data")
+	cmd.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only list the media that lose data with the node")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	return cmd
+}
+
+// showLosses prints the media that lose data with a node, and returns their number.
+func (a *App) showLosses(ctx context.Context, id uint32) (affected int, err error) {
+	err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
+		r, err := c.Cluster.ListLosses(ctx, &atollv1.ListLossesRequest{Node: id})
+		if err != nil {
+			return needsNewerServer(err)
+		}
+		affected = len(r.Losses)
+		return client.ShowList(&a.App, r, r.Losses, func() {
+			if affected == 0 {
+				a.Hint("no medium in the catalog loses data with node %d", id)
+				return
+			}
+			remarks := map[string]string{"trashed": " (in the trash)", "detached": " (deleted, kept for clones)"}
+			var rows [][]string
+			for _, l := range r.Losses {
+				rows = append(rows, []string{l.Kind, a.lossText(l), l.Name + remarks[l.State]})
+			}
+			a.Table([]string{"KIND", "LOSES", "NAME"}, rows)
+			a.Hint("this assumes that no node that is down comes back")
+		})
+	})
+	return affected, err
+}
+
+func (a *App) lossText(l *atollv1.Loss) string {
+	switch {
+	case l.Extent == "all":
+		return "everything"
+	case l.Extent == "shared":
+		return "shared data"
+	case l.Extent != "part":
+		return l.Extent
+	case l.Bytes == 0:
+		return "recent writes"
+	case l.Unsealed:
+		return a.Size(l.Bytes) + " and recent writes"
+	}
+	return "about " + a.Size(l.Bytes)
+}

@@ -1,0 +1,199 @@
+package maintenance
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/stream"
+)
+
+const (
+	// lossPage is how many heads a search for losses reads at a time.
+	lossPage = 1000
+	// manifestTimeout bounds the reading of one medium's manifest.
+	manifestTimeout = 5 * time.Second
+	// The leader looks for dead copysets every reassignEvery, and rests searchRest times as long as a
+	// search took, up to searchRestMax.
+	reassignEvery = time.Second
+	searchRest    = 20
+	searchRestMax = 5 * time.Minute
+)
+
+// Extent says how much of a medium is lost.
+type Extent string
+
+// These are the extents of a loss.
+const (
+	LostAll     Extent = "all"     // The manifest is lost, so the medium does not open.
+	LostPart    Extent = "part"    // Some segments are lost.
+	LostShared  Extent = "shared"  // An ancestor of the clone has a loss.
+	LostUnknown Extent = "unknown" // The manifest cannot be read now.
+)
+
+// Loss is what a medium has on copysets that cannot be read.
+type Loss struct {
+	Medium   catalog.Medium
+	Extent   Extent
+	Bytes    int64 // Bytes is the length of the sealed segments of a LostPart.
+	Unsealed bool  // A LostPart also has segments of unknown length.
+
+	sets []atoll.CopysetID // The medium may have segments on these.
+}
+
+// FindLosses returns the media that may have unreadable data on some copysets of st. It includes the trash
+// and deleted parents of clones, and opens no medium.
+func FindLosses(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, st *catalog.State, sets []catalog.Copyset) ([]Loss, error) {
+	if len(sets) == 0 {
+		return nil, nil
+	}
+	s := lossSearch{opts: medium.Options{Catalog: cat, Nodes: nodes}, st: st, sets: map[atoll.CopysetID]bool{}, found: map[atoll.MediumID]Loss{}}
+	for _, set := range sets {
+		s.sets[set.ID] = true
+	}
+	for after := atoll.MediumID(0); ; { // A listing by name would miss a medium that is renamed meanwhile.
+		heads, err := cat.Heads(ctx, after, lossPage)
+		if err == nil {
+			err = s.addPage(ctx, heads)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if len(heads) < lossPage {
+			break
+		}
+		after = heads[len(heads)-1].Medium
+	}
+	out := slices.Collect(maps.Values(s.found))
+	for _, m := range s.clones {
+		if slices.ContainsFunc(m.Ancestors, func(a catalog.Ancestor) bool { return s.found[a.Medium].Extent != "" }) {
+			out = append(out, Loss{Medium: m, Extent: LostShared})
+		}
+	}
+	return out, nil
+}
+
+// lossSearch holds one run of FindLosses.
+type lossSearch struct {
+	opts   medium.Options
+	st     *catalog.State
+	sets   map[atoll.CopysetID]bool
+	found  map[atoll.MediumID]Loss
+	clones []catalog.Medium // These have no loss of their own.
+}
+
+func (s *lossSearch) addPage(ctx context.Context, heads []catalog.Head) error {
+	ids := make([]atoll.MediumID, len(heads))
+	for i, h := range heads {
+		ids[i] = h.Medium
+	}
+	records, err := s.opts.Catalog.LookUpMedia(ctx, ids)
+	if err != nil {
+		return err
+	}
+	for _, h := range heads {
+		m, decoded := records[h.Medium]
+		if !decoded {
+			m = &catalog.Medium{ID: h.Medium, Name: h.Medium.String()}
+		}
+		if m == nil || m.State == catalog.MediumDeleting {
+			continue
+		}
+		if l := s.lossOf(ctx, h); len(l.sets) > 0 {
+			l.Medium = *m
+			s.found[m.ID] = l
+		} else if m.Parent != nil {
+			s.clones = append(s.clones, *m)
+		}
+	}
+	return ctx.Err()
+}
+
+// lost reports whether a copyset is one of those in question, and has too few members left for so many data shards.
+func (s *lossSearch) lost(set catalog.Copyset, data int) bool {
+	return s.sets[set.ID] && !controller.CanRead(s.st, set.Nodes, max(data, set.Data))
+}
+
+// lossOf returns a medium's own loss, which has no sets if there is none.
+func (s *lossSearch) lossOf(ctx context.Context, h catalog.Head) Loss {
+	l := Loss{Extent: LostUnknown, sets: s.candidates(h)}
+	if h.Manifest != nil {
+		set := s.st.CopysetOf(h.Manifest.Seg)
+		if s.lost(set, 0) {
+			return Loss{Extent: LostAll, sets: append(l.sets, set.ID)}
+		}
+		if set.ID != 0 && !controller.CanRead(s.st, set.Nodes, 0) {
+			return l
+		}
+	}
+	if len(l.sets) == 0 {
+		return l
+	}
+	ctx, cancel := context.WithTimeout(ctx, manifestTimeout)
+	defer cancel()
+	placed, err := medium.RecordedPlacement(ctx, s.opts, s.st, h.Medium)
+	if err != nil {
+		return l
+	}
+	l = Loss{Extent: LostPart}
+	l.Unsealed = slices.ContainsFunc(h.Unsealed, func(u catalog.Unsealed) bool { return s.lost(s.st.CopysetOf(u.Seg), 0) })
+	for _, p := range placed {
+		if s.lost(s.st.Copysets[p.Copyset], p.Code.Data) {
+			l.sets = append(l.sets, p.Copyset)
+			l.Bytes += p.NodeBytes * int64(max(1, p.Code.Data))
+		}
+	}
+	return l
+}
+
+// candidates returns the copysets on which a medium may have a loss, as far as its head shows.
+func (s *lossSearch) candidates(h catalog.Head) (out []atoll.CopysetID) {
+	summarized := h.Summary != nil && h.Summary.Copysets != nil
+	if !summarized || len(h.Unsealed) > 0 {
+		return slices.Collect(maps.Keys(s.sets))
+	}
+	for _, use := range h.Summary.Copysets {
+		for _, set := range s.st.PartsOf(use.ID, use.Splits) {
+			if s.lost(set, use.Data) {
+				out = append(out, set.ID)
+			}
+		}
+	}
+	return out
+}
+
+// reassign has the leader give live members to the dead copysets that no medium uses (controller D12).
+func (w *Worker) reassign(ctx context.Context) {
+	for pause := reassignEvery; retry.Sleep(ctx, pause) == nil; {
+		began := time.Now()
+		if err := w.reassignOnce(ctx); err != nil && ctx.Err() == nil {
+			w.log.Warn("empty copysets of lost nodes not reassigned; retrying", "err", err)
+		}
+		pause = min(reassignEvery+searchRest*time.Since(began), searchRestMax)
+	}
+}
+
+func (w *Worker) reassignOnce(ctx context.Context) error {
+	st := w.cat.State()
+	if !w.leads() || st.Restored != nil {
+		return nil
+	}
+	dead := controller.DeadCopysets(st, time.Now(), w.opts.RepairFrom)
+	losses, err := FindLosses(ctx, w.cat, w.nodes, st, dead)
+	if err != nil || len(dead) == 0 {
+		return err
+	}
+	used := map[atoll.CopysetID]bool{}
+	for _, l := range losses {
+		for _, id := range l.sets {
+			used[id] = true
+		}
+	}
+	return controller.ReassignEmpty(ctx, w.cat, st, slices.DeleteFunc(dead, func(set catalog.Copyset) bool { return used[set.ID] }))
+}

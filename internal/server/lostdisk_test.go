@@ -1,0 +1,104 @@
+package server
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/tiertest"
+)
+
+func killNodes(t *testing.T, s *Server, ids ...atoll.NodeID) {
+	t.Helper()
+	for _, id := range ids {
+		succeeds(t)(s.control.Inject(t.Context(), id, "kill", 0))
+	}
+	eventually(t, "the nodes are down", func() bool {
+		return !slices.ContainsFunc(ids, func(id atoll.NodeID) bool { return nodeIsUp(s, id) })
+	})
+}
+
+// Each node has a copyset for single replicas, which holds nothing here.
+func TestDeadDiskWithEmptyCopysetLeaves(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	s, ctx := codedServer(t, 5), t.Context()
+	succeeds(t)(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "v", SizeBytes: 1 << 20, Redundancy: "replicas=1"}))
+	succeeds(t)(s.cat.EnsureCopyset(ctx, []atoll.NodeID{1}))
+	succeeds(t)(s.cat.EnsureCopyset(ctx, []atoll.NodeID{2}))
+	killNodes(t, s, 1, 2)
+	succeeds(t)(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, State: "removed"}))
+	succeeds(t)(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 2, State: "draining", Remove: true}))
+	awaitHealthy(t, s)
+}
+
+func TestDisksDeclaredLost(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	for _, redundancy := range []string{"replicas=1", "replicas=3", "ec=2+1"} {
+		t.Run(redundancy, func(t *testing.T) {
+			t.Parallel()
+			s, ctx := codedServer(t, 6), t.Context()
+			b := s.control
+			create(t, s, "unused", "")
+			succeeds(t)(b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "v", SizeBytes: 64 << 20, Redundancy: redundancy}))
+			dead := writeAndLocate(t, s, "v")
+			succeeds(t)(b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "v", Name: "clone"}))
+			remove := func(id atoll.NodeID, lost bool) error {
+				return errorOf(b.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(id), State: "removed", Lost: lost}))
+			}
+			wantLosses := func(want string) {
+				t.Helper()
+				r, err := b.ListLosses(ctx, &atollv1.ListLossesRequest{Node: uint32(dead[0])})
+				var got []string
+				for _, l := range r.GetLosses() {
+					got = append(got, l.Name+" "+l.State)
+				}
+				t.Log(r)
+				is(t, want)(strings.Join(got, ", "), err)
+			}
+			want(t, remove(dead[0], true), atoll.ErrBusy)
+			killNodes(t, s, dead...)
+			want(t, remove(dead[0], false), atoll.ErrUnavailable)
+			wantLosses("clone live, v live")
+			for _, id := range dead {
+				noError(t, remove(id, true))
+			}
+			succeeds(t)(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "clone"}))
+			succeeds(t)(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "v", Now: true}))
+			wantLosses("clone trashed, v detached")
+			if st := statusOf(t, s); st.Health != "critical" || !strings.Contains(fmt.Sprint(st.Causes), "--dry-run") {
+				t.Errorf("%s: %v", st.Health, st.Causes)
+			}
+			succeeds(t)(b.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true}))
+			eventually(t, "the deletions end", func() bool {
+				left, err := s.cat.Deleting(ctx, 0, 1)
+				return err == nil && len(left) == 0
+			})
+			awaitHealthy(t, s)
+		})
+	}
+}
+
+// writeAndLocate writes to a volume, and returns the fewest nodes without which most of that is lost.
+func writeAndLocate(t *testing.T, s *Server, name string) (nodes []atoll.NodeID) {
+	t.Helper()
+	dev := open(t, s, name)
+	defer export.Release(dev)
+	noise(t, dev, 24, 1)
+	recode(t, s, name)
+	h, _ := hosted(s, name)
+	placed, err := h.Medium().Placement(t.Context())
+	noError(t, err)
+	var most int64
+	for _, p := range placed {
+		if p.NodeBytes > most {
+			most, nodes = p.NodeBytes, s.cat.State().Copysets[p.Copyset].Nodes[max(1, p.Code.Data)-1:]
+		}
+	}
+	return nodes
+}
