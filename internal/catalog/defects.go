@@ -19,6 +19,7 @@ const (
 	DefectRepaired     DefectCode = "medium-repaired"     // The last full check repaired something.
 	DefectInDoubt      DefectCode = "medium-in-doubt"     // The medium does not open: too few replicas confirm its last writes.
 	DefectIncomplete   DefectCode = "medium-incomplete"   // Some of its segments lack replicas or shards.
+	DefectWeakParent   DefectCode = "clone-redundancy"    // A clone shares data that has less redundancy than it asks for.
 )
 
 // DefectKey identifies a defect.

@@ -64,6 +64,9 @@ const LevelMinReplicas = 7
 // servers would drop.
 const LevelAbandonedRanges = 7
 
+// LevelWeakParent is the level from which DefectWeakParent is recorded, which older servers would never clear.
+const LevelWeakParent = 7
+
 // LevelPages is the newest level that has changed what the pages of a medium other than a bucket can hold. Copies and
 // mirrors ask no more of the cluster that receives them.
 const LevelPages = 5

@@ -247,7 +247,8 @@ erasure-coded in the background into K data and M parity shards on separate
 nodes; any K shards recover the data. With replicas=N, coded segments are
 converted back to replicas. A higher replica count also applies to existing
 data, in the background; a lower one applies to segments written after the
-volume is next opened.
+volume is next opened. Data that a clone shares keeps its parent's redundancy
+until "atoll flatten".
 
 With --min-replicas, writes wait instead of going to fewer replicas than that.
 Lowering it releases the writes that wait.
@@ -277,7 +278,9 @@ class: immediately, or at the age that --cold-after gives.`,
 					return a.JSON(r)
 				}
 				fmt.Fprintf(a.Out, "%s: %s\n", r.Name, redundancy(r))
-				if converts {
+				if r.SharedRedundancy != "" {
+					fmt.Fprintf(a.Out, "data shared with its parent keeps %s until you run \"atoll flatten\"\n", r.SharedRedundancy)
+				} else if converts {
 					a.Hint("existing data is converted in the background; \"atoll info\" shows the progress")
 				}
 				return nil

@@ -171,6 +171,9 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	} else {
 		a.line("redundancy", "%s, %s of what is not encoded yet%s", v.Redundancy, plural(int(v.Replicas), "replica", "replicas"), minimumText(v))
 	}
+	if v.SharedRedundancy != "" {
+		a.line("shared data", `only %s, until "atoll flatten"`, v.SharedRedundancy)
+	}
 	a.printClassesOf(v)
 	if v.Kind != kindFS.word && v.Kind != kindDB.word {
 		a.line("cache", "%s", v.Cache)

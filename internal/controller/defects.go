@@ -72,6 +72,9 @@ func defectProblem(code catalog.DefectCode, d catalog.Defect) catalog.Problem {
 		}
 	case catalog.DefectIncomplete:
 		p.Text, p.Fix = name+" has data with fewer replicas than wanted", fixWait
+	case catalog.DefectWeakParent:
+		p.Text = name + " shares data that has less redundancy than it asks for"
+		p.Fix = fmt.Sprintf(`run "atoll flatten %s" and delete its earlier versions, or give it and its parent the same redundancy`, catalog.Operand(d.Name))
 	default: // A newer server recorded the defect.
 		p.Text, p.Fix = fmt.Sprintf("%s has the problem %s", name, code), verify
 	}
@@ -95,6 +98,8 @@ func Affliction(code string, n int) string {
 		return "cannot be opened"
 	case string(catalog.DefectIncomplete):
 		return has + "data with fewer replicas than wanted"
+	case string(catalog.DefectWeakParent):
+		return has + "shared data with less redundancy than wanted"
 	case "medium-failed":
 		return "cannot be used"
 	case "medium-stalled":

@@ -126,7 +126,7 @@ func (j *MediaJudge) Judge(m MediumFacts) Verdict {
 	}
 	if unusable {
 		v.Grade = Critical
-	} else if v.Short || has(catalog.DefectInconsistent) {
+	} else if v.Short || has(catalog.DefectInconsistent) || has(catalog.DefectWeakParent) {
 		v.Grade = Degraded
 	} else if j.more {
 		v.Grade = ""

@@ -100,7 +100,7 @@ func (a *ReplicaAudit) Run(ctx context.Context, st *catalog.State) error {
 			return err
 		}
 	}
-	return errors.Join(a.reviseCodes(ctx, st, media), a.reviseClasses(ctx, st, media))
+	return errors.Join(a.reviseCodes(ctx, st, media), a.reviseClasses(ctx, st, media), a.reviseClones(ctx, st, byID))
 }
 
 // reviseClasses makes the catalog list exactly what media ask of disk classes.

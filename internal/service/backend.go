@@ -340,6 +340,11 @@ func (b *Backend) getVolumeHere(ctx context.Context, rec catalog.Medium, r *atol
 	}
 	if rec.Parent != nil {
 		v.Parent, v.KeptBytes = b.parentName(ctx, *rec.Parent), b.keptFor(ctx, rec)
+		shared, err := b.monitor.SharedRedundancy(ctx, rec)
+		if err != nil {
+			return nil, err
+		}
+		v.SharedRedundancy = shared
 	}
 	if h, err := b.cat.Head(ctx, rec.ID); err == nil {
 		b.addHead(v, h)

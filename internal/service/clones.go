@@ -47,6 +47,9 @@ func (b *Backend) cloneVersionHere(ctx context.Context, rec catalog.Medium, r *a
 	if err != nil {
 		return nil, naming.Taken("clone "+r.Source+" to", r.Name, err)
 	}
+	if rec.Parent != nil {
+		b.monitor.ReviseClone(ctx, made.ID)
+	}
 	b.log.Info("volume cloned", "medium", made.ID, "name", made.Name, "parent", rec.ID, "ver", made.Parent.Version)
 	return b.describe(made), nil
 }
@@ -118,6 +121,7 @@ func (b *Backend) flattenHere(ctx context.Context, rec catalog.Medium, r *atollv
 	}
 	t, err := b.startTask(&task{what: "flatten " + rec.Name, kind: "flatten", medium: rec.Name, unit: "bytes"}, func(ctx context.Context, t *task) error {
 		defer o.Release()
+		defer b.monitor.ReviseClone(ctx, rec.ID)
 		if rec.Kind == catalog.KindVolume {
 			return o.Volume().Flatten(ctx, t.progress)
 		}

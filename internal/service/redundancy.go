@@ -114,5 +114,8 @@ func (b *Backend) setRedundancyHere(ctx context.Context, rec catalog.Medium, r *
 		}
 	}
 	o.Volume().Reclaim()
-	return b.describe(o.Medium().Info()), nil
+	b.monitor.ReviseClone(ctx, rec.ID)
+	v := b.describe(o.Medium().Info())
+	v.SharedRedundancy, err = b.monitor.SharedRedundancy(ctx, o.Medium().Info())
+	return v, err
 }

@@ -5453,8 +5453,11 @@ type Volume struct {
 	MisplacedBytes       *int64                 `protobuf:"varint,44,opt,name=misplaced_bytes,json=misplacedBytes,proto3,oneof" json:"misplaced_bytes,omitempty"`               // of log_bytes, yet to move to its class
 	MinReplicas          int32                  `protobuf:"varint,45,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"`                              // its own minimum, below which writes wait; 0: the cluster's
 	EffectiveMinReplicas int32                  `protobuf:"varint,46,opt,name=effective_min_replicas,json=effectiveMinReplicas,proto3" json:"effective_min_replicas,omitempty"` // its own or the cluster's, at most replicas; 0: none
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// The redundancy of the data that a clone shares, if that tolerates fewer failures
+	// than its own. It is empty in lists.
+	SharedRedundancy string `protobuf:"bytes,47,opt,name=shared_redundancy,json=sharedRedundancy,proto3" json:"shared_redundancy,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Volume) Reset() {
@@ -5828,6 +5831,13 @@ func (x *Volume) GetEffectiveMinReplicas() int32 {
 		return x.EffectiveMinReplicas
 	}
 	return 0
+}
+
+func (x *Volume) GetSharedRedundancy() string {
+	if x != nil {
+		return x.SharedRedundancy
+	}
+	return ""
 }
 
 type Attachment struct {
@@ -18555,7 +18565,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xad\x0f\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xda\x0f\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -18625,7 +18635,8 @@ const file_atoll_proto_rawDesc = "" +
 	"cold_bytes\x18+ \x01(\x03H\vR\tcoldBytes\x88\x01\x01\x12,\n" +
 	"\x0fmisplaced_bytes\x18, \x01(\x03H\fR\x0emisplacedBytes\x88\x01\x01\x12!\n" +
 	"\fmin_replicas\x18- \x01(\x05R\vminReplicas\x124\n" +
-	"\x16effective_min_replicas\x18. \x01(\x05R\x14effectiveMinReplicas\x1a=\n" +
+	"\x16effective_min_replicas\x18. \x01(\x05R\x14effectiveMinReplicas\x12+\n" +
+	"\x11shared_redundancy\x18/ \x01(\tR\x10sharedRedundancy\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
