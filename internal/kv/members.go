@@ -55,6 +55,10 @@ func (e *Etcd) AddMember(ctx context.Context, name, peerAddr string) (map[string
 		if len(m.Peers) == 0 {
 			continue
 		}
+		other := m.Name != "" && m.Name != name
+		if other && m.Peers[0] == peerAddr { // The joiner would start as that member without its log, and etcd would panic.
+			return nil, fmt.Errorf("controller %s has the address %s; remove or replace it first: %w", m.Name, peerAddr, atoll.ErrExist)
+		}
 		known = known || m.Peers[0] == peerAddr
 		if m.Name != "" && m.Peers[0] != peerAddr {
 			initial[m.Name] = m.Peers[0]

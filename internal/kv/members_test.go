@@ -14,6 +14,9 @@ func TestRefusedLearnerLeavesNoPeer(t *testing.T) {
 	ctx, dir := testContext(t), privateDir(t)
 	opts := EtcdOptions{Dir: filepath.Join(dir, "etcd"), Name: "one", PeerAddr: freeAddr(t), PeerTLS: newAuthority(t, dir).issue(t, "one")}
 	s := startEtcd(t, opts)
+	if _, err := s.AddMember(ctx, "reinstalled", opts.PeerAddr); err == nil {
+		t.Error("a server without a log may take the identity of a member")
+	}
 	must(s.AddMember(ctx, "two", freeAddr(t)))(t)
 	if _, err := s.AddMember(ctx, "three", freeAddr(t)); err == nil {
 		t.Error("a second learner was added")

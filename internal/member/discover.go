@@ -25,12 +25,8 @@ func (h *Home) discover(ctx context.Context, cfg *Config) error {
 
 // removeFormerController removes the etcd member whose address a joining controller has:
 // that server has lost its data directory. etcd accepts neither two members at one address,
-// nor a member that returns without its log. Where an operator passes tokens, the same address
-// is more likely a mistake, and the operator decides.
+// nor a member that returns without its log.
 func (s *Membership) removeFormerController(ctx context.Context, etcd *kv.EtcdServer, peer string) error {
-	if s.cfg.Discover == nil {
-		return nil
-	}
 	members, err := etcd.Members(ctx)
 	if err != nil {
 		return err

@@ -2,6 +2,7 @@ package server
 
 import (
 	"net"
+	"slices"
 	"testing"
 
 	"github.com/atollstore/atoll/internal/kv"
@@ -71,4 +72,27 @@ func TestFailedJoinLeavesNoMember(t *testing.T) {
 	if members := etcdMembers(t, first); len(members) != 2 || !second.membership.Controls() {
 		t.Fatalf("members after the second start: %+v", members)
 	}
+}
+
+// A controller loses its data directory, and joins with a new token at its old address and with its old disk.
+func TestReinstalledControllerJoins(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	first, disk := start(t, testConfig(t, testDir(t), "--host", "a", "--disk", testDir(t)), Options{}), testDir(t)
+	joinHost(t, first, "b", "controller,node")
+	install := func(args ...string) *Server {
+		args = append(args, "--host", "c", "--disk", disk, "--join", first.cfg.Listen, "--token", token(t, first, 0))
+		s := start(t, testConfig(t, testDir(t), args...), Options{})
+		eventually(t, "three voters", func() bool {
+			voters, err := first.membership.Voters(t.Context())
+			return err == nil && len(voters) == 3 && slices.Contains(voters, s.session().Process().Member)
+		})
+		return s
+	}
+	old := install()
+	mustStop(t, old)
+	eventually(t, "it is down", func() bool { return len(first.cat.State().Processes) == 2 })
+	install("--listen", old.cfg.Listen)
+	awaitHealthy(t, first)
+	is(t, 3)(len(first.cat.State().Nodes), nil)
 }
