@@ -14,6 +14,10 @@ import (
 // namedDefects is how many media are named for each kind of defect; the rest is counted.
 const namedDefects = 5
 
+// FixFullDisks is the advice for a medium that is in doubt because of full disks. The catalog stores it as the
+// defect's Detail to mark that cause, so the text must not change.
+const FixFullDisks = "free some space on the full disks"
+
 // defects adds a problem for what was found wrong with media.
 func (h *judge) defects() {
 	keys := slices.SortedFunc(maps.Keys(h.st.Defects), func(a, b catalog.DefectKey) int {
@@ -66,6 +70,10 @@ func defectProblem(code catalog.DefectCode, d catalog.Defect) catalog.Problem {
 		p.Fix = `check the disks ("atoll node ls", the kernel's log); ` + verify + " with no findings clears this note"
 	case catalog.DefectInDoubt:
 		p.Severity, p.Text = critical, name+" cannot be opened: too few replicas can confirm its last writes"
+		if d.Detail == FixFullDisks {
+			p.Fix = FixFullDisks
+			return p
+		}
 		p.Fix = `start the servers of the missing nodes ("atoll node ls")`
 		if d.Forcible && !d.Removed {
 			p.Fix += fmt.Sprintf(`; if none can come back: "atoll volume recover %s"`, catalog.Operand(d.Name))

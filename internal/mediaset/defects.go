@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -34,7 +35,7 @@ func (v *Set) noteUnverified(rec catalog.Medium, doubt *stream.DoubtError) {
 	d := NewDefect(rec, "")
 	d.Forcible = doubt.Forcible
 	if doubt.Full {
-		d.Detail = freeSpaceHint
+		d.Detail = controller.FixFullDisks
 	}
 	v.mu.unrecorded[key] = d
 }
@@ -71,7 +72,9 @@ func (v *Set) UnrecordedDefects() map[catalog.DefectKey]catalog.Defect {
 func (v *Set) RecordDefects(ctx context.Context, limit int) error {
 	writes := 0
 	for key, d := range v.UnrecordedDefects() {
-		if have, known := v.cat.State().Defects[key]; !known || have.Forcible != d.Forcible {
+		have, known := v.cat.State().Defects[key]
+		newCause := key.Code == catalog.DefectInDoubt && have.Detail != d.Detail
+		if !known || newCause || have.Forcible != d.Forcible {
 			if writes++; writes > limit {
 				return nil
 			}

@@ -7,6 +7,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -21,14 +22,12 @@ func (v *Set) explainUnverified(rec catalog.Medium, err error) error {
 	return api.WithHint(err, forceHint(rec.Name, d))
 }
 
-const freeSpaceHint = "free some space on the full disks"
-
 // forceHint says what to do about a volume whose replicas could not be verified.
 func forceHint(name string, d *stream.DoubtError) string {
-	hint := "start the servers of the missing nodes (\"atoll node ls\")"
 	if d.Full {
-		hint = freeSpaceHint
+		return controller.FixFullDisks
 	}
+	hint := "start the servers of the missing nodes (\"atoll node ls\")"
 	if d.Forcible {
 		hint += fmt.Sprintf("; if none can come back: %q opens it from the remaining replica", "atoll volume recover "+name)
 	}

@@ -2,11 +2,15 @@ package mediaset
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/stream"
 )
 
 // After a crash, a medium opens although no replica has space for a footer. The replicas are sealed later.
@@ -39,5 +43,21 @@ func TestRecoveryOnFullDisks(t *testing.T) {
 		s.check(!o.Medium().Shortfall().Any(), "the replicas were not sealed")
 		s.write(o, 'b')
 		s.want(o.Medium().Check(ctx), nil)
+	})
+}
+
+// The advice for a medium in doubt follows the cause of the last failed open.
+func TestAdviceForFullDisks(t *testing.T) {
+	simulate(t, func(ctx context.Context, s *testServer) {
+		rec := s.create("volume", catalog.KindVolume)
+		for _, full := range []bool{false, true, false} {
+			err := s.explainUnverified(rec, &stream.DoubtError{Forcible: true, Full: full})
+			s.want(s.RecordDefects(ctx, 1), nil)
+			for _, fix := range []string{api.Hint(err), controller.DefectsOf(s.cat.State(), rec.ID)[0].Fix} {
+				if strings.Contains(fix, "free some space") != full || strings.Contains(fix, "volume recover") == full {
+					s.t.Errorf("full %v: %s", full, fix)
+				}
+			}
+		}
 	})
 }
