@@ -294,7 +294,7 @@ func (t *tree) network() {
 // has only the media that were written to meanwhile, and names a few of them.
 func (t *tree) redundancy(media *MediaCount) {
 	listed := t.take(hasCode("replicas-missing", string(catalog.DefectIncomplete)))
-	p := catalog.Problem{Code: "replicas-missing", Severity: degraded, Text: textShort, Fix: fixWait}
+	p := catalog.Problem{Code: "replicas-missing", Severity: degraded, Text: textShort, Fix: fixShort(t.st)}
 	switch {
 	case media != nil && media.Short > 0:
 		p.Text = fmt.Sprintf("%d of %d %s fewer replicas than wanted", media.Short, media.Total, plural(media.Total, "medium", "media")+plural(media.Short, " has", " have"))

@@ -320,3 +320,16 @@ func TestEndOfMoveInEvents(t *testing.T) {
 		}
 	}
 }
+
+func TestNoRepairIsPromisedForLostData(t *testing.T) {
+	st := servers(6)
+	for id := atoll.NodeID(1); id <= 3; id++ {
+		change(st, id, func(n *catalog.Node) { n.State = catalog.NodeRemoved })
+		problems := Health(st).Problems
+		for _, text := range []string{fmt.Sprint(problems), fmt.Sprint(Causes(st, problems, nil))} {
+			if strings.Contains(text, "repair is automatic") != (id < 3) {
+				t.Errorf("without %v nodes: %s", id, text)
+			}
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -36,7 +37,7 @@ func DeadCopysets(st *catalog.State, now time.Time, after time.Duration) []catal
 
 // ReassignEmpty takes one step towards a live member for each of some dead copysets of st (D12). The caller
 // has found them empty, in a search that began after it took st.
-func ReassignEmpty(ctx context.Context, cat *catalog.Catalog, st *catalog.State, empty []catalog.Copyset) error {
+func ReassignEmpty(ctx context.Context, cat *catalog.Catalog, log *slog.Logger, st *catalog.State, empty []catalog.Copyset) error {
 	r := newRepairer(st, time.Now(), 0)
 	var errs []error
 	for _, set := range empty {
@@ -44,11 +45,17 @@ func ReassignEmpty(ctx context.Context, cat *catalog.Catalog, st *catalog.State,
 			r.start(want{set: set, old: set.Nodes[0], why: catalog.MoveLost})
 		} else if m := set.Moves[0]; m.Settled {
 			_, err := cat.FinishMove(ctx, set, m.New)
+			if err == nil {
+				log.InfoContext(ctx, "empty copyset reassigned", "copyset", set.ID, "old", m.Old, "node", m.New)
+			}
 			errs = append(errs, err)
 		}
 	}
 	for _, s := range r.out.Start {
 		_, err := cat.StartMove(ctx, s.set, s.move)
+		if err == nil {
+			log.InfoContext(ctx, "reassignment of an empty copyset started", "copyset", s.set.ID, "old", s.move.Old, "node", s.move.New)
+		}
 		errs = append(errs, err)
 	}
 	return errors.Join(slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, atoll.ErrConflict) })...)
@@ -65,4 +72,20 @@ func fixUnreadable(st *catalog.State, sets []catalog.Copyset) string {
 		removed = append(removed, own...)
 	}
 	return fmt.Sprintf(`the nodes were removed; "atoll node remove %v --dry-run" lists the media that lost data: delete them, also from the trash, and restore their copies`, slices.Min(removed))
+}
+
+// fixShort returns the advice for data that lacks replicas.
+func fixShort(st *catalog.State) string {
+	for _, set := range st.Copysets {
+		if lostByRemoval(st, set) {
+			return `repair cannot restore data that was only on removed nodes; "atoll node ls" shows its progress for the rest`
+		}
+	}
+	return fixWait
+}
+
+// lostByRemoval reports whether a copyset has too few members that are not removed.
+func lostByRemoval(st *catalog.State, set catalog.Copyset) bool {
+	kept := slices.DeleteFunc(slices.Clone(set.Nodes), func(id atoll.NodeID) bool { return st.Nodes[id].State == catalog.NodeRemoved })
+	return len(kept) < needs(st, set)
 }

@@ -254,7 +254,7 @@ func (h *judge) moves() {
 		}
 	}
 	if short > 0 {
-		h.add(degraded, "replicas-missing", fixWait, textShort)
+		h.add(degraded, "replicas-missing", fixShort(h.st), textShort)
 	}
 }
 

@@ -22,8 +22,7 @@ func Durability(st *catalog.State, problems []catalog.Problem) string {
 	}
 	spare, removed := atoll.MaxShards, false
 	for _, set := range st.Copysets {
-		kept := slices.DeleteFunc(slices.Clone(set.Nodes), func(id atoll.NodeID) bool { return st.Nodes[id].State == catalog.NodeRemoved })
-		removed = removed || len(kept) < needs(st, set)
+		removed = removed || lostByRemoval(st, set)
 		if st.Copies[len(set.Nodes)] || st.DataShards(len(set.Nodes)) > 0 {
 			spare = min(spare, soundMembers(st, set)-needs(st, set))
 		}

@@ -17,8 +17,6 @@ import (
 const (
 	// lossPage is how many heads a search for losses reads at a time.
 	lossPage = 1000
-	// manifestTimeout bounds the reading of one medium's manifest.
-	manifestTimeout = 5 * time.Second
 	// The leader looks for dead copysets every reassignEvery, and rests searchRest times as long as a
 	// search took, up to searchRestMax.
 	reassignEvery = time.Second
@@ -47,28 +45,17 @@ type Loss struct {
 	sets []atoll.CopysetID // The medium may have segments on these.
 }
 
-// FindLosses returns the media that may have unreadable data on some copysets of st. It includes the trash
-// and deleted parents of clones, and opens no medium.
-func FindLosses(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, st *catalog.State, sets []catalog.Copyset) ([]Loss, error) {
-	if len(sets) == 0 {
-		return nil, nil
+// FindLosses returns the media that may have unreadable data on the copysets of a node that is down. It includes
+// the trash and deleted parents of clones, and opens no medium.
+func FindLosses(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, st *catalog.State, id atoll.NodeID) ([]Loss, error) {
+	s := newLossSearch(cat, nodes, st, controller.UnreadableWithout(st, id))
+	for _, set := range st.Copysets {
+		if slices.Contains(set.Nodes, id) {
+			s.sets[set.ID] = true
+		}
 	}
-	s := lossSearch{opts: medium.Options{Catalog: cat, Nodes: nodes}, st: st, sets: map[atoll.CopysetID]bool{}, found: map[atoll.MediumID]Loss{}}
-	for _, set := range sets {
-		s.sets[set.ID] = true
-	}
-	for after := atoll.MediumID(0); ; { // A listing by name would miss a medium that is renamed meanwhile.
-		heads, err := cat.Heads(ctx, after, lossPage)
-		if err == nil {
-			err = s.addPage(ctx, heads)
-		}
-		if err != nil {
-			return nil, err
-		}
-		if len(heads) < lossPage {
-			break
-		}
-		after = heads[len(heads)-1].Medium
+	if err := s.addAll(ctx); err != nil {
+		return nil, err
 	}
 	out := slices.Collect(maps.Values(s.found))
 	for _, m := range s.clones {
@@ -79,13 +66,41 @@ func FindLosses(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, 
 	return out, nil
 }
 
-// lossSearch holds one run of FindLosses.
+// lossSearch holds one search for losses.
 type lossSearch struct {
 	opts   medium.Options
 	st     *catalog.State
-	sets   map[atoll.CopysetID]bool
+	sets   map[atoll.CopysetID]bool // These copysets are searched.
+	short  map[atoll.CopysetID]bool // These of them may have too few members even for verified segments.
 	found  map[atoll.MediumID]Loss
 	clones []catalog.Medium // These have no loss of their own.
+
+	// If users is not nil, it gets the first medium found on each copyset, which is then searched no further.
+	users map[atoll.CopysetID]atoll.MediumID
+}
+
+func newLossSearch(cat *catalog.Catalog, nodes *stream.Nodes, st *catalog.State, short []catalog.Copyset) *lossSearch {
+	s := &lossSearch{opts: medium.Options{Catalog: cat, Nodes: nodes}, st: st, short: map[atoll.CopysetID]bool{}, found: map[atoll.MediumID]Loss{}}
+	for _, set := range short {
+		s.short[set.ID] = true
+	}
+	s.sets = maps.Clone(s.short)
+	return s
+}
+
+// addAll goes through the media by ID. A listing by name would miss a medium that is renamed meanwhile.
+func (s *lossSearch) addAll(ctx context.Context) error {
+	for after := atoll.MediumID(0); len(s.sets) > 0; {
+		heads, err := s.opts.Catalog.Heads(ctx, after, lossPage)
+		if err == nil {
+			err = s.addPage(ctx, heads)
+		}
+		if err != nil || len(heads) < lossPage {
+			return err
+		}
+		after = heads[len(heads)-1].Medium
+	}
+	return nil
 }
 
 func (s *lossSearch) addPage(ctx context.Context, heads []catalog.Head) error {
@@ -108,6 +123,7 @@ func (s *lossSearch) addPage(ctx context.Context, heads []catalog.Head) error {
 		if l := s.lossOf(ctx, h); len(l.sets) > 0 {
 			l.Medium = *m
 			s.found[m.ID] = l
+			s.noteUser(l)
 		} else if m.Parent != nil {
 			s.clones = append(s.clones, *m)
 		}
@@ -115,9 +131,31 @@ func (s *lossSearch) addPage(ctx context.Context, heads []catalog.Head) error {
 	return ctx.Err()
 }
 
+func (s *lossSearch) noteUser(l Loss) {
+	if s.users == nil {
+		return
+	}
+	for _, id := range l.sets {
+		s.users[id] = l.Medium.ID
+		delete(s.sets, id)
+		delete(s.short, id)
+	}
+}
+
 // lost reports whether a copyset is one of those in question, and has too few members left for so many data shards.
-func (s *lossSearch) lost(set catalog.Copyset, data int) bool {
-	return s.sets[set.ID] && !controller.CanRead(s.st, set.Nodes, max(data, set.Data))
+// Unverified members do not count.
+func (s *lossSearch) lost(set catalog.Copyset, data int, unverified ...atoll.NodeID) bool {
+	if len(unverified) == 0 {
+		return s.short[set.ID] && !controller.CanRead(s.st, set.Nodes, max(data, set.Data))
+	}
+	whole := slices.DeleteFunc(slices.Clone(set.Nodes), func(id atoll.NodeID) bool { return slices.Contains(unverified, id) })
+	return s.sets[set.ID] && !controller.CanRead(s.st, whole, max(data, set.Data))
+}
+
+// incomplete reports whether a medium is known to have unverified replicas or shards.
+func (s *lossSearch) incomplete(h catalog.Head) bool {
+	_, recorded := s.st.Defects[catalog.DefectKey{Medium: h.Medium, Code: catalog.DefectIncomplete}]
+	return recorded || slices.ContainsFunc(h.Sealed, func(seg catalog.Sealed) bool { return len(seg.Unverified) > 0 })
 }
 
 // lossOf returns a medium's own loss, which has no sets if there is none.
@@ -135,8 +173,6 @@ func (s *lossSearch) lossOf(ctx context.Context, h catalog.Head) Loss {
 	if len(l.sets) == 0 {
 		return l
 	}
-	ctx, cancel := context.WithTimeout(ctx, manifestTimeout)
-	defer cancel()
 	placed, err := medium.RecordedPlacement(ctx, s.opts, s.st, h.Medium)
 	if err != nil {
 		return l
@@ -144,7 +180,7 @@ func (s *lossSearch) lossOf(ctx context.Context, h catalog.Head) Loss {
 	l = Loss{Extent: LostPart}
 	l.Unsealed = slices.ContainsFunc(h.Unsealed, func(u catalog.Unsealed) bool { return s.lost(s.st.CopysetOf(u.Seg), 0) })
 	for _, p := range placed {
-		if s.lost(s.st.Copysets[p.Copyset], p.Code.Data) {
+		if s.lost(s.st.Copysets[p.Copyset], p.Code.Data, p.Unverified...) {
 			l.sets = append(l.sets, p.Copyset)
 			l.Bytes += p.NodeBytes * int64(max(1, p.Code.Data))
 		}
@@ -154,13 +190,17 @@ func (s *lossSearch) lossOf(ctx context.Context, h catalog.Head) Loss {
 
 // candidates returns the copysets on which a medium may have a loss, as far as its head shows.
 func (s *lossSearch) candidates(h catalog.Head) (out []atoll.CopysetID) {
+	incomplete := s.incomplete(h)
 	summarized := h.Summary != nil && h.Summary.Copysets != nil
 	if !summarized || len(h.Unsealed) > 0 {
-		return slices.Collect(maps.Keys(s.sets))
+		if incomplete {
+			return slices.Collect(maps.Keys(s.sets))
+		}
+		return slices.Collect(maps.Keys(s.short))
 	}
 	for _, use := range h.Summary.Copysets {
 		for _, set := range s.st.PartsOf(use.ID, use.Splits) {
-			if s.lost(set, use.Data) {
+			if s.lost(set, use.Data) || incomplete && s.sets[set.ID] {
 				out = append(out, set.ID)
 			}
 		}
@@ -185,15 +225,22 @@ func (w *Worker) reassignOnce(ctx context.Context) error {
 		return nil
 	}
 	dead := controller.DeadCopysets(st, time.Now(), w.opts.RepairFrom)
-	losses, err := FindLosses(ctx, w.cat, w.nodes, st, dead)
-	if err != nil || len(dead) == 0 {
+	if len(dead) == 0 {
+		w.deadSetUsers = nil
+		return nil
+	}
+	s := newLossSearch(w.cat, w.nodes, st, dead)
+	s.users = map[atoll.CopysetID]atoll.MediumID{}
+	known, err := w.cat.HeadsOf(ctx, slices.Compact(slices.Sorted(maps.Values(w.deadSetUsers))))
+	if err != nil {
 		return err
 	}
-	used := map[atoll.CopysetID]bool{}
-	for _, l := range losses {
-		for _, id := range l.sets {
-			used[id] = true
-		}
+	if err := s.addPage(ctx, slices.Collect(maps.Values(known))); err != nil {
+		return err
 	}
-	return controller.ReassignEmpty(ctx, w.cat, st, slices.DeleteFunc(dead, func(set catalog.Copyset) bool { return used[set.ID] }))
+	if err := s.addAll(ctx); err != nil {
+		return err
+	}
+	w.deadSetUsers = s.users
+	return controller.ReassignEmpty(ctx, w.cat, w.log, st, slices.DeleteFunc(dead, func(set catalog.Copyset) bool { return !s.sets[set.ID] }))
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/mediaset"
@@ -60,6 +61,8 @@ type Options struct {
 // Worker does the cluster's periodic work while its server leads.
 type Worker struct {
 	wrappedAccessKeys bool // Only stepEncryption uses this field.
+	// deadSetUsers has one medium for each dead copyset in use. Only reassignOnce uses this field.
+	deadSetUsers map[atoll.CopysetID]atoll.MediumID
 
 	opts     Options
 	cat      *catalog.Catalog

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -78,6 +79,8 @@ type foreign struct {
 	now  atomic.Pointer[known]
 	key  atomic.Pointer[crypt.MediumKey] // nil until it is needed
 	sem  chan struct{}                   // room for one: whoever loads
+
+	readTimeout time.Duration // If set, it bounds the read of each record.
 }
 
 // known is a medium as one manifest and the head with it describe it. It does
@@ -146,7 +149,14 @@ func (f *foreign) reload(ctx context.Context, old *known) (*known, error) {
 }
 
 func (f *foreign) fetch(ctx context.Context) func(Ref) ([]byte, error) {
-	return func(r Ref) ([]byte, error) { return readRecord(ctx, f.opts.Nodes, f.id, r) }
+	return func(r Ref) ([]byte, error) {
+		if f.readTimeout == 0 {
+			return readRecord(ctx, f.opts.Nodes, f.id, r)
+		}
+		ctx, cancel := context.WithTimeout(ctx, f.readTimeout)
+		defer cancel()
+		return readRecord(ctx, f.opts.Nodes, f.id, r)
+	}
 }
 
 // load reads the manifest that a head points at.
@@ -170,7 +180,7 @@ func (f *foreign) load(ctx context.Context, h catalog.Head) (*known, error) {
 		k.chunks = append(k.chunks, entries)
 	}
 	for _, s := range h.Sealed {
-		k.late[s.Seg.Ordinal] = entry{State: stateLive, Copyset: s.Seg.Copyset, Length: s.Length, Salt: s.Salt}
+		k.late[s.Seg.Ordinal] = entry{State: stateLive, Copyset: s.Seg.Copyset, Length: s.Length, Unverified: s.Unverified, Salt: s.Salt}
 	}
 	for _, u := range h.Unsealed {
 		k.late[u.Seg.Ordinal] = entry{State: stateOpen, Copyset: u.Seg.Copyset, Salt: u.Salt}

@@ -2,15 +2,21 @@ package medium
 
 import (
 	"context"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
+// placementReadTimeout bounds each read of RecordedPlacement. A large manifest takes hundreds of reads.
+const placementReadTimeout = 5 * time.Second
+
 // RecordedPlacement reports on which copysets of st a medium's own segments are, by its head and manifest.
 // Unsealed segments count, with an unknown length. The caller needs neither the medium's epoch nor its key.
 func RecordedPlacement(ctx context.Context, opts Options, st *catalog.State, id atoll.MediumID) ([]Placement, error) {
-	k, err := newForeign(opts, id).current(ctx)
+	f := newForeign(opts, id)
+	f.readTimeout = placementReadTimeout
+	k, err := f.current(ctx)
 	if err != nil {
 		return nil, err
 	}

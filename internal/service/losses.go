@@ -21,7 +21,7 @@ func (b *Backend) ListLosses(ctx context.Context, r *atollv1.ListLossesRequest) 
 	if err := checkDownOrDrained(st, id); err != nil {
 		return nil, err
 	}
-	losses, err := maintenance.FindLosses(ctx, b.cat, b.volumes.MediumOptions().Nodes, st, controller.UnreadableWithout(st, id))
+	losses, err := maintenance.FindLosses(ctx, b.cat, b.volumes.MediumOptions().Nodes, st, id)
 	if err != nil {
 		return nil, fmt.Errorf("find the media on node %v: %w", id, err)
 	}
