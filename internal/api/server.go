@@ -296,6 +296,8 @@ func limitOf(procedure string) time.Duration {
 		return longCall
 	case atollv1connect.MirrorServiceSyncMirrorProcedure, atollv1connect.MirrorServicePromoteMirrorProcedure, atollv1connect.MirrorServiceResyncMirrorProcedure:
 		return longCall
+	case atollv1connect.ClusterServiceListLossesProcedure, atollv1connect.ClusterServiceSetNodeProcedure: // They may read all manifests.
+		return longCall
 	}
 	return otherCall
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -61,6 +62,28 @@ func TestRemoveLostNodeAsks(t *testing.T) {
 		code, out, text := run(t, strings.Fields("node remove 3 "+c.flags)...)
 		if code != c.code || out != want || s.removed.Load() != c.removes {
 			t.Errorf("%s: exit code %d, removed %v:\n%s%s", c.flags, code, s.removed.Load(), out, text)
+		}
+	}
+}
+
+// deadlineServer notes whether a removal may take more than an hour.
+type deadlineServer struct {
+	fakeServer
+	long atomic.Bool
+}
+
+func (s *deadlineServer) SetNode(ctx context.Context, r *atollv1.SetNodeRequest) (*atollv1.Node, error) {
+	end, bounded := ctx.Deadline()
+	s.long.Store(!bounded || time.Until(end) > time.Hour)
+	return &atollv1.Node{Id: r.Id}, nil
+}
+
+func TestRemovalWaitsForLossSearch(t *testing.T) {
+	s := &deadlineServer{}
+	serveFake(t, s)
+	for flags, long := range map[string]bool{"": true, "--timeout 1m": false} {
+		if code, _, text := run(t, strings.Fields("node remove 3 "+flags)...); code != 0 || s.long.Load() != long {
+			t.Errorf("%q: exit code %d, long deadline %v: %s", flags, code, s.long.Load(), text)
 		}
 	}
 }

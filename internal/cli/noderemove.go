@@ -43,6 +43,9 @@ comes back.`,
 					return err
 				}
 			}
+			if !lost && !cmd.Flags().Changed("timeout") { // The server first searches all media for losses.
+				a.Timeout = checkTimeout
+			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				if _, err := c.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: id, State: "removed", Lost: lost}); err != nil {
 					return err
