@@ -153,7 +153,25 @@ func (r replicaNodes) add(set catalog.Copyset, p medium.Placement) (good int) {
 	for _, move := range set.Moves {
 		r.node(move.New).Incoming += int32(p.Segments)
 	}
+	if good == 0 && r.lacksOnlyFooters(set, p) {
+		return 1
+	}
 	return good
+}
+
+// lacksOnlyFooters reports whether segments count as readable although no replica is verified. A recovery on full
+// disks leaves them so. It does not record which replicas were whole, so most must be up.
+func (r replicaNodes) lacksOnlyFooters(set catalog.Copyset, p medium.Placement) bool {
+	up := 0
+	for _, id := range set.Nodes {
+		if !slices.Contains(p.Unverified, id) {
+			return false
+		}
+		if r.node(id).Up {
+			up++
+		}
+	}
+	return p.Code.Data == 0 && 2*up > len(set.Nodes)
 }
 
 func (r replicaNodes) node(id atoll.NodeID) *atollv1.ReplicaNode {
