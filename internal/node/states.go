@@ -371,6 +371,7 @@ func (l *stateLog) replace(list []state) error {
 	blocks := stateBlocks(len(list))
 	if err := l.fill(f, list, blocks+max(statesTail, blocks)); err != nil {
 		f.Close()
+		_ = l.fs.Remove(statesNew) // The partial file may hold the last free blocks.
 		return err
 	}
 	return l.install(f, statesNew)

@@ -1,11 +1,13 @@
 package node
 
 import (
+	"errors"
 	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/host/hosttest"
 )
 
@@ -50,6 +52,22 @@ func TestFencesNeedNoSpace(t *testing.T) {
 		}
 		if !interrupted {
 			t.Error("no power cut came between the renames")
+		}
+	})
+}
+
+func TestFailedRewriteLeavesNoFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := memDisk(t, 1)
+		n := openNode(t, d)
+		d.Inject(host.Rule{Ops: host.OpWrite, Path: statesNew, Err: atoll.ErrNoSpace})
+		for fence := range atoll.Epoch(statesTail + 8) {
+			_, err := n.Fence(bg(), testSeg(1), fence+2)
+			must(t, err)
+		}
+		must(t, n.Close())
+		if _, err := readFile(d, statesNew); !errors.Is(err, atoll.ErrNotExist) {
+			t.Errorf("%s is left: %v", statesNew, err)
 		}
 	})
 }
