@@ -12,7 +12,6 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/pki"
 	"github.com/atollstore/atoll/internal/retry"
 )
@@ -112,7 +111,7 @@ func (s *Membership) admitted(ctx context.Context, ca *pki.CA, r *atollv1.JoinRe
 	if len(members) >= maxControllers {
 		return resp, nil // The server joins without the controller role.
 	}
-	initial, err := s.addController(ctx, etcd, id, strings.TrimPrefix(r.PeerUrl, "https://"))
+	initial, err := addController(ctx, etcd, id, strings.TrimPrefix(r.PeerUrl, "https://"))
 	if err != nil {
 		return nil, err
 	}
@@ -121,9 +120,14 @@ func (s *Membership) admitted(ctx context.Context, ca *pki.CA, r *atollv1.JoinRe
 	return resp, err
 }
 
+// memberAdder is the part of an etcd server that addController uses.
+type memberAdder interface {
+	AddMember(ctx context.Context, name, peerAddr string) (map[string]string, error)
+}
+
 // addController lets an etcd member join. Only one at a time may be catching up,
 // so others wait.
-func (s *Membership) addController(ctx context.Context, etcd *kv.EtcdServer, id, peer string) (map[string]string, error) {
+func addController(ctx context.Context, etcd memberAdder, id, peer string) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	for {
@@ -131,7 +135,7 @@ func (s *Membership) addController(ctx context.Context, etcd *kv.EtcdServer, id,
 		if err == nil {
 			return initial, nil
 		}
-		if retry.Sleep(ctx, 500*time.Millisecond) != nil {
+		if errors.Is(err, atoll.ErrExist) || retry.Sleep(ctx, 500*time.Millisecond) != nil {
 			return nil, err
 		}
 	}
