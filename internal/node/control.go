@@ -471,7 +471,7 @@ func (n *Node) Delete(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch
 }
 
 // remove takes a segment with a tombstone out of the map and gives its file
-// back once nobody reads it. What is not done now is done at the next open (S4).
+// back once nobody reads it. What a stop prevents is done at the next open (S4).
 func (n *Node) remove(ctx context.Context, s *seg) error {
 	s.mu.Lock()
 	s.mu.gone = true
@@ -493,11 +493,24 @@ func (n *Node) remove(ctx context.Context, s *seg) error {
 	n.metrics.count(-1, -open, 0)
 	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 	defer cancel()
+	unused := n.handles.forget(s.id)
 	select {
-	case <-n.handles.forget(s.id):
+	case <-unused:
+		return n.freeFile(s, st, missing)
 	case <-ctx.Done():
-		return nil
 	}
+	n.wg.Go(func() { // No listing shows the segment any more, so nobody would delete it again.
+		select {
+		case <-unused:
+			_ = n.freeFile(s, st, missing) // The node counts a failure among the disk's errors.
+		case <-n.stop:
+		}
+	})
+	return nil
+}
+
+// freeFile frees the space of a removed segment that nobody reads.
+func (n *Node) freeFile(s *seg, st state, missing bool) error {
 	n.unreserve(st.size)
 	if missing {
 		return nil
