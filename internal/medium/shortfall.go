@@ -41,7 +41,7 @@ func (m *Medium) Shortfall() (out Shortfall) {
 			out.Recent++
 		case s.live.Load() > 0 || s.own > 0 || len(m.table.moved[o]) > 0:
 			out.Narrow++
-		case m.refused(o): // The next manifest drops it.
+		default: // The next manifest drops it.
 			out.Narrow++
 			out.Recent++
 		}
