@@ -46,9 +46,9 @@ type EngineSlot struct {
 
 	servesFor func() time.Duration // servesFor is nil for a version.
 
-	holder    atomic.Pointer[Exclusive] // holder changes under Set.mu.
-	receiving bool                      // The medium was a receiving one when it was opened.
-	closed    bool                      // The slot is closed permanently.
+	holder   atomic.Pointer[Exclusive] // holder changes under Set.mu.
+	noEngine bool                      // The medium was receiving or deleted when it was opened, so others change its pages.
+	closed   bool                      // The slot is closed permanently.
 }
 
 // open opens the file system or database in vol, if the medium has one.
@@ -58,7 +58,7 @@ func (i *EngineSlot) open(ctx context.Context, v *Set, vol *volume.Volume, rec c
 	}
 	i.reopen = func(ctx context.Context) (Engine, error) { return v.openEngine(ctx, vol, rec, i) }
 	i.ended = make(chan struct{})
-	if !i.receiving {
+	if !i.noEngine {
 		i.engine, err = i.reopen(ctx)
 	}
 	if err == nil {

@@ -154,7 +154,8 @@ func (v *Set) openVolume(ctx context.Context, o *Handle, rec catalog.Medium) (er
 	o.quota = v.opts.NewQuota(o)
 	o.export = v.opts.NewExport(o)
 	if err = tidyImports(ctx, o); err == nil {
-		o.slot.quota, o.slot.epoch, o.slot.receiving, o.slot.servesFor = o.quota, m.Epoch(), Receiving(m.Info()), m.ServesFor
+		o.slot.quota, o.slot.epoch, o.slot.servesFor = o.quota, m.Epoch(), m.ServesFor
+		o.slot.noEngine = Receiving(m.Info()) || m.Info().State == catalog.MediumDetached
 		err = o.slot.open(ctx, v, o.volume, rec)
 	}
 	if err != nil {
