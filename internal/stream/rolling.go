@@ -136,7 +136,8 @@ func (w *Writer) create(fx effect) {
 	w.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout)
 		defer cancel()
-		err := refusal(s.nodes[fx.copy].Create(ctx, s.id, w.opts.Epoch, s.size|s.class.bits()), s.class)
+		create := func() error { return s.nodes[fx.copy].Create(ctx, s.id, w.opts.Epoch, s.size|s.class.bits()) }
+		err := refusal(unlessHung(ctx, create), s.class)
 		if err == nil {
 			s.progress[fx.copy].failed.Store(false)
 		}
@@ -159,7 +160,7 @@ func (w *Writer) sealNodes(fx effect) {
 			all.Go(func() {
 				ctx, cancel := untilIdle(ctx, sealTimeout, func() time.Duration { return w.opts.Nodes.silence(s.ids[i]) })
 				defer cancel()
-				errs[i] = node.Seal(ctx, s.id, w.opts.Epoch, fx.at)
+				errs[i] = unlessHung(ctx, func() error { return node.Seal(ctx, s.id, w.opts.Epoch, fx.at) })
 			})
 		}
 		all.Wait()

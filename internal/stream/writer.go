@@ -361,7 +361,7 @@ func (w *Writer) Err() error {
 
 // Close waits for the queued entries, seals what is open and ends the writer.
 // When ctx ends first, or the lease is lost, whatever is not acknowledged fails
-// and the segments stay unsealed for recovery. Nothing runs after it returned.
+// and the segments stay unsealed for recovery. Only a call to a hung disk outlasts it.
 func (w *Writer) Close(ctx context.Context) error {
 	w.closing.Store(true)
 	err := w.ask(ctx, evClose)
