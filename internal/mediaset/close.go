@@ -76,6 +76,7 @@ func (v *Set) closeRemoved(o *Handle) error {
 		RecordIncomplete(v.closing, v.cat, v.session(), v.log, o.medium.Info())
 	}
 	if err != nil && !errors.Is(err, atoll.ErrFenced) {
+		v.unreleased.Store(o.id, o.medium.Epoch())
 		v.log.Warn("volume not closed cleanly; the next open recovers it", "medium", o.id, "err", err)
 	}
 	return err
@@ -127,6 +128,7 @@ func (v *Set) Run(ctx context.Context) {
 	wg.Go(func() { v.supervise(ctx) })
 	for range retry.Every(ctx, IdleClose/6) {
 		v.closeAllIdle()
+		v.releaseClosed(ctx)
 	}
 }
 

@@ -113,6 +113,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		defer v.loading.Delete(m)
 		if err = v.openVolume(ctx, o, rec); err != nil {
 			err = errors.Join(err, m.Close(ctx))
+			v.unreleased.Store(o.id, m.Epoch())
 		}
 	}
 	err = v.explainUnverified(rec, err)

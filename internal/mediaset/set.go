@@ -101,6 +101,8 @@ type Set struct {
 
 	failures failureLog
 	loading  sync.Map // Its keys are the *medium.Medium whose contents are being opened.
+
+	unreleased sync.Map // It maps the ID of each medium whose close has failed to the epoch that it had.
 }
 
 // New returns an empty set, and registers its metrics.
