@@ -143,7 +143,11 @@ func (m *Medium) sweep(ctx context.Context) {
 			m.removeDoomed(ctx)
 			doom.Reset(m.untilDoom())
 		case <-full.C:
-			m.completeCopies(ctx)
+			if m.completeCopies(ctx) { // Clones and the search for losses go by the manifest.
+				if err := m.writeManifest(ctx, nil); err != nil {
+					m.log.Debug("completed replicas not recorded; the next manifest has them", "medium", m.id, "err", err)
+				}
+			}
 			m.removeLeftovers(ctx)
 			full.Reset(m.opts.Sweep)
 		}
@@ -256,11 +260,11 @@ func (m *Medium) remove(ctx context.Context, o atoll.Ordinal) bool {
 	return true
 }
 
-// completeCopies brings unverified copies to the sealed length.
-func (m *Medium) completeCopies(ctx context.Context) {
+// completeCopies brings unverified copies to the sealed length. It reports whether the manifest still lists one of them as unverified.
+func (m *Medium) completeCopies(ctx context.Context) (outdated bool) {
 	for _, s := range m.unverified() {
 		if ctx.Err() != nil || !m.Serves() {
-			return
+			return false
 		}
 		still, err := m.complete(ctx, s)
 		if slices.Equal(still, s.Unverified) {
@@ -270,12 +274,14 @@ func (m *Medium) completeCopies(ctx context.Context) {
 		}
 		err = m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headVerified(h, s.Seg, still), nil })
 		if m.note(err) != nil {
-			return
+			return false
 		}
 		m.setUnverified(s.Seg.Ordinal, still)
+		outdated = outdated || sealedAt(m.own.head(), s.Seg) < 0
 		m.log.Info("copies completed", "medium", m.id, "seg", s.Seg, "left", len(still))
 		m.removeDoomed(ctx) // Beside busy clients this loop takes hours, and their space must not wait for it.
 	}
+	return outdated
 }
 
 // complete brings the unverified copies, or shards, of a segment to its length.

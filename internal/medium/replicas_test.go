@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
 	"github.com/atollstore/atoll/internal/stream"
 	"github.com/atollstore/atoll/internal/wire"
@@ -44,6 +45,29 @@ func TestUnansweredRegistration(t *testing.T) {
 			t.Error("the head of an idle medium is written again and again")
 		}
 		k.check(t, map[uint64]uint64{1: 7})
+	})
+}
+
+func TestCompletedReplicaIsRecorded(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		o := c.Owner("a")
+		k := openToy(t, o, o.Create("toy", 64).ID)
+		err := k.put(1, 7)
+		c.Kill(1)
+		if err := errors.Join(err, k.put(2, 8), k.checkpoint()); err != nil {
+			t.Fatal(err)
+		}
+		for _, want := range []bool{true, false} {
+			time.Sleep(5 * time.Minute)
+			placed, err := medium.RecordedPlacement(t.Context(), o.Options(), o.Catalog.State(), k.m.Info().ID)
+			unverified := slices.ContainsFunc(placed, func(p medium.Placement) bool { return len(p.Unverified) > 0 })
+			if err != nil || unverified != want {
+				t.Fatalf("recorded are %+v, %v; want unverified replicas: %v", placed, err, want)
+			}
+			if want {
+				c.Restart(1)
+			}
+		}
 	})
 }
 
