@@ -76,10 +76,15 @@ func (m *Medium) keepOnce(ctx context.Context) error {
 	if err := m.writeNote(ctx); err != nil {
 		return err
 	}
-	if h := m.own.head(); len(h.Sealed)+len(h.Dropped) < manifestAfter && len(h.Abandoned) == 0 {
+	outdated := m.outdated.Swap(false)
+	if h := m.own.head(); len(h.Sealed)+len(h.Dropped) < manifestAfter && len(h.Abandoned) == 0 && !outdated {
 		return nil
 	}
-	return m.writeManifest(ctx, nil)
+	err := m.writeManifest(ctx, nil)
+	if err != nil && outdated {
+		m.outdated.Store(true)
+	}
+	return err
 }
 
 // writeNote repeats the head in the log after a roll of the hot lane, once the
@@ -144,9 +149,8 @@ func (m *Medium) sweep(ctx context.Context) {
 			doom.Reset(m.untilDoom())
 		case <-full.C:
 			if m.completeCopies(ctx) { // Clones and the search for losses go by the manifest.
-				if err := m.writeManifest(ctx, nil); err != nil {
-					m.log.Debug("completed replicas not recorded; the next manifest has them", "medium", m.id, "err", err)
-				}
+				m.outdated.Store(true)
+				m.kick(m.keeps)
 			}
 			m.removeLeftovers(ctx)
 			full.Reset(m.opts.Sweep)

@@ -95,7 +95,6 @@ func (x *Index) listener() *pebble.EventListener {
 			if now > u.retryAt.Load() { // Otherwise a compaction has failed, and is paused already.
 				_ = retry.Sleep(u.ctx, errorPause)
 			}
-			<-time.After(time.Millisecond) // Pebble retries loading statistics without a pause, also while the index closes.
 		},
 	}
 }
