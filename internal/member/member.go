@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -407,15 +408,13 @@ func newMemberID() string {
 // by identity; clients of NBD and of the API look at these.
 func (c *Config) names() []string {
 	hosts := []string{"127.0.0.1", "::1", "localhost"}
-	name, err := os.Hostname()
 	add := func(h string) {
 		if ip := net.ParseIP(h); h != "" && (ip == nil || !ip.IsUnspecified()) && !slices.Contains(hosts, h) {
 			hosts = append(hosts, h)
 		}
 	}
-	if err == nil {
-		add(name)
-	}
+	name, _ := os.Hostname() // A machine without a name needs none in its certificate.
+	add(cmp.Or(c.Hostname, name))
 	for _, name := range c.clientNames() {
 		add(name)
 	}

@@ -35,6 +35,8 @@ type Config struct {
 	Net host.Net
 	// Store, if not nil, takes the place of the external etcd.
 	Store kv.KV
+	// Hostname, if set, takes the place of the kernel's.
+	Hostname string
 
 	behindNAT bool // DetectNAT sets it.
 

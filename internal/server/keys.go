@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -53,6 +54,23 @@ func (s *Server) checkKeys(ctx, _ context.Context) error {
 	if err := s.keys.Require(e.Needed()...); err != nil {
 		return api.WithHint(fmt.Errorf("the cluster is encrypted: %w", err),
 			"nothing is damaged; start the server with the same --key-file or --key-command as the others")
+	}
+	return nil
+}
+
+// catchUpKeys reads the keys again if they were rotated while this server had no session.
+// It fails only if the catalog does not answer.
+func (s *Server) catchUpKeys(ctx context.Context) error {
+	if s.keys == nil || !catalog.NeedsKeys(s.membership.Roles()) {
+		return nil
+	}
+	e, err := s.cat.Encryption(ctx)
+	if err != nil || s.keys.Require(e.Needed()...) == nil {
+		return err
+	}
+	_, err = s.control.ReloadKeys(ctx, nil)
+	if err = cmp.Or(err, s.keys.Require(e.Needed()...)); err != nil {
+		s.log.Error("the cluster key was rotated meanwhile; restart this server with the new key", "err", err)
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ type Machine struct {
 	NewPoller func() resp.Poller // NewPoller must be set with Net, for the event loop of Redis.
 	Disks     disks.Dirs
 	Store     kv.KV // Store takes the place of the external etcd, which the settings must name.
+	Hostname  string
 	PID       int
 
 	CheckpointBytes int64 // A medium takes a checkpoint after this much log.

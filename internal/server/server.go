@@ -220,7 +220,7 @@ func newServer(cfg *Config, o Options) *Server {
 		cfg: cfg, opts: o, log: o.Log, reg: prometheus.NewRegistry(), users: qos.NewBackground(), started: time.Now(), failed: make(chan error, 8),
 		stopping: make(chan struct{}), cancel: func() {}, self: cfg.memberConfig(), memory: budget.New(cfg.Memory),
 	}
-	s.self.Net, s.self.Store = o.Machine.Net, o.Machine.Store
+	s.self.Net, s.self.Store, s.self.Hostname = o.Machine.Net, o.Machine.Store, o.Machine.Hostname
 	s.self.DetectNAT()
 	s.newMetrics()
 	s.events = health.NewEventLog(health.EventOptions{Session: s.session, Leads: s.leads, Host: cfg.Host, Offline: o.offline, Log: s.log})
@@ -475,6 +475,9 @@ func (s *Server) watchSession(bg context.Context) {
 		s.exports.DisconnectVersions()
 		for backoff := retry.NewBackoff(100*time.Millisecond, 2*time.Second); ; {
 			err := s.openSession(bg, bg)
+			if err == nil {
+				err = s.catchUpKeys(bg)
+			}
 			if err == nil {
 				if err = s.disks.Register(bg); err == nil {
 					s.volumes.SetSession(s.session())
