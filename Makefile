@@ -81,6 +81,15 @@ race: compile-race ## the quick tests under the race detector, of all packages o
 fuzz:             ## every fuzz target (or those matching FUZZ) for FUZZ_TIME, default 20s
 	@GO=$(GO) bash scripts/fuzz.sh
 
+.PHONY: simulate simulate-bugs
+
+SIM_TIME ?= 10m
+simulate:         ## whole servers in virtual time: new seeds for SIM_TIME, or ATOLL_SEED with its trace
+	SIM_TIME=$(SIM_TIME) $(GO) test -vet=off -count=1 -timeout 0 -v -run TestSearch ./internal/sim/cluster
+
+simulate-bugs:    ## undo known fixes, all or those matching BUG, and search until the simulation finds each
+	SIM_BUGS=1 $(GO) test -vet=off -count=1 -timeout 0 -v -run 'TestFindsKnownBugs/$(BUG)' ./internal/sim/cluster
+
 docs:             ## write the generated pages of the manual again
 	$(GO) test -vet=off -run 'TestFormatsDoc|TestReferences' ./internal/lint ./cmd/atoll -rewrite
 

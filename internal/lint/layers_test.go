@@ -133,6 +133,8 @@ var layers = map[string]int{
 
 	"cmd/atoll": 21,
 
+	"internal/sim/cluster": 22,
+
 	"e2e":          22, // tests only
 	"e2e/chaos":    22,
 	"e2e/curve":    22,

@@ -1,5 +1,5 @@
-// Package sim runs a whole cluster in one process and looks for histories in
-// which it breaks a promise. It has tests only.
+// Package sim runs one volume and its nodes in one process and looks for histories in
+// which they break a promise. It has tests only. Package cluster runs whole servers.
 //
 // A run is made from a seed. It lives in a testing/synctest bubble, where time
 // is virtual: storage nodes on memory disks, gateways that own a volume, clients

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -54,7 +55,7 @@ func (h *half) wake() {
 func (h *half) send(data []byte) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	at := h.schedule()
+	at := h.schedule(len(data))
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.mu.reset {
@@ -65,9 +66,9 @@ func (h *half) send(data []byte) {
 }
 
 // schedule draws the moment at which the next piece arrives. The net is locked.
-func (h *half) schedule() time.Time {
+func (h *half) schedule(bytes int) time.Time {
 	now := time.Now()
-	at := now.Add(h.net.delay(h.rng))
+	at := h.net.transmit(h.from, h.to, bytes).Add(h.net.delay(h.rng))
 	if !at.After(h.last) {
 		at = h.last.Add(1)
 	}
@@ -105,8 +106,11 @@ func (h *half) deliver(at time.Time) {
 func (h *half) resend() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if len(h.mu.coming) > 0 && h.mu.coming[0].at.After(time.Now()) {
+		return // No cut has held anything back.
+	}
 	for i := range h.mu.coming {
-		h.mu.coming[i].at = h.schedule()
+		h.mu.coming[i].at = h.schedule(len(h.mu.coming[i].data))
 	}
 }
 
@@ -127,6 +131,7 @@ type conn struct {
 	readBy        deadline
 	writeBy       deadline
 	writing       chan struct{} // held by the Write at work
+	abortive      atomic.Bool
 	once          sync.Once
 	closed        chan struct{}
 }
@@ -258,7 +263,7 @@ func (c *conn) room() (int, error) {
 		switch {
 		case reset:
 			return 0, syscall.ECONNRESET
-		case end:
+		case end && isDone(c.peer.closed):
 			return 0, syscall.EPIPE
 		case room > 0:
 			return room, nil
@@ -280,12 +285,29 @@ func (c *conn) Close() error {
 		close(c.closed)
 		c.readBy.stop()
 		c.writeBy.stop()
+		if c.abortive.Load() {
+			c.out.mu.Lock()
+			c.out.mu.coming = nil
+			c.out.mu.Unlock()
+		}
 		c.out.send(nil)
 		if isDone(c.peer.closed) {
 			c.out.net.drop(c)
 		}
 	})
 	return err
+}
+
+// CloseWrite ends this direction only.
+func (c *conn) CloseWrite() error {
+	c.out.send(nil)
+	return nil
+}
+
+// SetLinger with 0 has Close discard what has not arrived yet.
+func (c *conn) SetLinger(seconds int) error {
+	c.abortive.Store(seconds == 0)
+	return nil
 }
 
 // LocalAddr returns this end's address.

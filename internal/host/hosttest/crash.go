@@ -113,6 +113,7 @@ func (d *Disk) Clone() *Disk {
 func (d *Disk) sibling(seed uint64) *Disk {
 	c := NewDisk(seed)
 	c.mu.total, c.mu.keep, c.mu.shared, c.mu.zeros = d.mu.total, d.mu.keep, d.mu.shared, d.mu.zeros
+	c.mu.foreign = d.mu.foreign
 	return c
 }
 

@@ -21,6 +21,9 @@ import (
 // bytes only. All methods may be called concurrently. It works in a
 // testing/synctest bubble.
 type Disk struct {
+	// Before, if set before the first use, precedes each operation. It may wait, or fail the operation.
+	Before func(op host.Op, name string, off, n int64) error
+
 	rules *host.Rules
 	mu    struct {
 		sync.Mutex // guards everything below and all inodes
@@ -31,6 +34,7 @@ type Disk struct {
 		locks      map[string]*diskLock
 		total      int64
 		used       int64
+		foreign    int64 // Another program holds these bytes, which are not part of total.
 		syncs      int
 		onSync     func(SyncPoint)
 		keep       bool
@@ -131,6 +135,21 @@ func (d *Disk) SetSize(total int64) {
 	d.mu.total = total
 }
 
+// Fill has another program take all space that is free now.
+func (d *Disk) Fill() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.foreign += d.mu.total - d.mu.used
+	d.mu.total = d.mu.used
+}
+
+// Unfill frees what Fill has taken.
+func (d *Disk) Unfill() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.total, d.mu.foreign = d.mu.total+d.mu.foreign, 0
+}
+
 // ShareFlush makes a Sync of one file empty the cache of the whole disk, as on
 // ext4 and xfs with direct I/O: it then also makes durable what was written
 // over durable, written pages of other files, but no size, no name and no page
@@ -215,6 +234,11 @@ func (d *Disk) Corrupt(name string, off, n int64) error {
 // befall applies the rules to an operation: it waits out a delay and returns
 // the error to end with.
 func (d *Disk) befall(op host.Op, name string, off, n int64) (host.Effect, error) {
+	if d.Before != nil {
+		if err := d.Before(op, name, off, n); err != nil {
+			return host.Effect{}, err
+		}
+	}
 	e, ok := d.rules.Match(op, name, off, n)
 	if !ok {
 		return e, nil
@@ -569,5 +593,5 @@ func (d *Disk) Space() (total, free int64, err error) {
 	if err != nil {
 		return host.SpaceError(d.mu.total, err)
 	}
-	return d.mu.total, max(0, d.mu.total-d.mu.used), nil
+	return d.mu.total + d.mu.foreign, max(0, d.mu.total-d.mu.used), nil
 }

@@ -30,6 +30,8 @@ type Net struct {
 	mu   struct {
 		sync.Mutex // guards the fields below; taken before a half's own
 		min, max   time.Duration
+		rate       int64                // Each machine sends this many bytes a second; 0 is unlimited.
+		sending    map[string]time.Time // Each machine's link is busy until then.
 		listeners  map[string]*listener
 		port       int
 		cuts       map[[2]string]bool
@@ -56,6 +58,24 @@ func (n *Net) SetDelay(lo, hi time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.mu.min, n.mu.max = lo, hi
+}
+
+// SetBandwidth limits what each machine sends to others. Its connections share one queue.
+func (n *Net) SetBandwidth(bytesPerSecond int64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.mu.rate, n.mu.sending = bytesPerSecond, map[string]time.Time{}
+}
+
+// transmit queues bytes on a machine's link, and returns when they have left. The net is locked.
+func (n *Net) transmit(from, to string, bytes int) time.Time {
+	now := time.Now()
+	if n.mu.rate == 0 || from == to || n.isCut(from, to) {
+		return now
+	}
+	queued := max(0, n.mu.sending[from].Sub(now))
+	n.mu.sending[from] = now.Add(queued + time.Duration(bytes)*time.Second/time.Duration(n.mu.rate))
+	return n.mu.sending[from]
 }
 
 // Node returns the network as the machine called name sees it. The name is its
@@ -284,7 +304,7 @@ func (n *Net) connect(from, to, key string, a memAddr, out, in *rand.Rand) (*con
 	}
 	l := n.mu.listeners[key]
 	if l == nil {
-		return nil, fmt.Errorf("%w (%s)", atoll.ErrUnreachable, syscall.ECONNREFUSED.Error())
+		return nil, fmt.Errorf("%w (%w)", atoll.ErrUnreachable, syscall.ECONNREFUSED)
 	}
 	n.mu.port++
 	local := memAddr{a.network, net.JoinHostPort(from, strconv.Itoa(n.mu.port))}

@@ -1,0 +1,282 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/host/hosttest"
+)
+
+// run starts a cluster and takes it through a few episodes, each from health to health.
+func (w *world) run() {
+	w.drawPlan()
+	w.startCluster()
+	w.addRemote()
+	w.episode(w.storm)
+	for range 1 + w.rng.IntN(2) {
+		w.episode(pick(w, w.storm, w.storm, w.failover, w.failover, w.loseDisk, w.loseDisk, w.replaceDisk, w.loseCatalog, w.rot, w.crashOnFullDisks))
+	}
+	w.checkSpaceReturns()
+	concurrently(w.machines, func(m *machine) {
+		m.down++
+		m.terminate()
+	})
+}
+
+func (w *world) episode(trouble func()) {
+	for len(w.media) < 2 {
+		w.within(requestLimit, "create a medium", func() error { return errorOf(w.createMedium()) })
+	}
+	w.lastChange = time.Now()
+	for _, m := range w.media {
+		m.startClients()
+	}
+	time.Sleep(w.between(time.Millisecond, 10*time.Second))
+	trouble()
+	w.logf("the faults have ended")
+	w.within(w.plan.recovery, "all servers start", w.allServe)
+	for _, step := range slices.Backward(w.undo) {
+		step()
+	}
+	w.undo = nil
+	concurrently(w.media, (*medium).pause)
+	w.checkRecovery()
+}
+
+// storm mixes the operator's actions with faults that overlap, and that follow each other into the recovery.
+func (w *world) storm() {
+	w.logf("episode: storm")
+	ctx, cancel := context.WithCancel(w.ctx)
+	var operator, lanes sync.WaitGroup
+	operator.Go(func() { w.operate(ctx) })
+	operator.Go(func() { w.describeMedia(ctx) })
+	long := w.between(w.plan.longestFault/3, w.plan.longestFault)
+	for range 1 + w.rng.IntN(3) {
+		lanes.Go(func() {
+			for range 1 + w.rng.IntN(5) {
+				time.Sleep(w.between(10*time.Millisecond, 20*time.Second))
+				m, length := pick(w, w.machines...), w.between(pick(w, time.Millisecond, time.Second), 30*time.Second)
+				if long > 0 && w.oneIn(4) {
+					length, long = long, 0
+				}
+				m.awaitWork()
+				w.inject(pick(w, w.plan.faults...), m, length)
+			}
+		})
+	}
+	lanes.Wait()
+	cancel()
+	operator.Wait()
+}
+
+// describeMedia asks what a console would, until ctx ends. Any answer will do, but no crash.
+func (w *world) describeMedia(ctx context.Context) {
+	for w.think(ctx) {
+		_, _ = ask(w, w.api().Volumes.ListVolumes, &atollv1.ListVolumesRequest{Kind: "all"})
+	}
+}
+
+// takeoverLimit is how long clients of other servers may wait after one has failed.
+const takeoverLimit = 15 * time.Second
+
+// failover takes one machine away. A medium whose replicas are on different hosts must go on without it.
+func (w *world) failover() {
+	w.logf("episode: failover")
+	victim := pick(w, w.machines...)
+	others := filter(w.gateways(), func(m *machine) bool { return m != victim })
+	if len(others) == 0 {
+		return
+	}
+	redundant := filter(w.media, func(m *medium) bool {
+		v := m.describe()
+		return v.Replicas > 1 && int(v.Replicas) <= w.hosts() && strings.HasPrefix(v.Redundancy, "replicas") && v.Parent == ""
+	})
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	if m := pick(w, w.media...); slices.Contains(w.gateways(), victim) && !w.oneIn(4) { // A new primary has the most to do.
+		_, _ = call(w, w.api().Volumes.MoveVolume, &atollv1.MoveVolumeRequest{Name: m.name, To: victim.name})
+	}
+	victim.awaitWork()
+	wg.Go(func() { w.inject(pick(w, outages...), victim, 2*takeoverLimit) })
+	concurrently(redundant, func(m *medium) {
+		w.within(takeoverLimit, "a write to "+m.name+" without "+victim.name, func() error {
+			return m.connect(pick(w, others...), m.name, m.writeSome)
+		})
+		w.covered("takeover")
+	})
+}
+
+// crashOnFullDisks kills idle servers while another program keeps disks full. Every medium must still read.
+func (w *world) crashOnFullDisks() {
+	w.logf("episode: crash on full disks")
+	concurrently(w.media, (*medium).pause)
+	time.Sleep(5 * time.Second) // A write that is under way could leave a replica short, which needs space to recover.
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, d := range subset(w, w.disks()) {
+		wg.Go(func() { keepFull(d, statusLag+5*time.Second) })
+	}
+	concurrently(w.machines, func(m *machine) { m.keepDown(m.kill, time.Second) })
+	concurrently(w.media, func(m *medium) { m.checkContents() })
+	w.covered("crash on full disks")
+}
+
+// rot damages one block of a volume on some disks. Clients read it as long as a replica is left. Otherwise status must say so.
+func (w *world) rot() {
+	w.logf("episode: rot")
+	m := pick(w, w.media...)
+	// The damage of a deleted parent stays in status until it is verified.
+	if !m.isVolume() || m.parent || len(w.keys) > 0 || !strings.HasPrefix(m.describe().Redundancy, "replicas") {
+		return
+	}
+	m.pause()
+	const key = 7
+	value := w.nextID()
+	w.must("write", m.connect(pick(w, w.gateways()...), m.name, func(c connection) error { return m.write(c, key, 1, value) }))
+	w.must("take a checkpoint", errorOf(m.newVersion()))
+	concurrently(w.machines, func(m *machine) { m.keepDown(m.terminate, time.Second) }) // This empties the caches.
+	w.within(w.plan.recovery, "the cluster becomes healthy", w.healthy)
+	id := string(stamp(key, value))
+	holders := filter(w.disks(), func(d *disk) bool { return len(d.stamps(hosttest.KeepAll)[id]) > 0 })
+	total := m.tolerates() < 1 || w.oneIn(2)
+	if !total {
+		holders = []*disk{pick(w, holders...)}
+	}
+	for _, d := range holders {
+		for _, b := range d.stamps(hosttest.KeepAll)[id] {
+			w.logf("%v rots in %s at %d", d, b.file, b.offset)
+			w.must("damage a block", d.files.Corrupt(b.file, b.offset, stampSize))
+		}
+	}
+	if !total {
+		m.checkContents()
+		w.must("verify", verify(w, m))
+		w.covered("rot")
+		return
+	}
+	if _, err := m.readAll(pick(w, w.gateways()...), m.name); err != nil {
+		time.Sleep(statusLag)
+		if w.healthy() == nil {
+			w.failf("the cluster is healthy although %s does not read: %v", m.name, err)
+		}
+		w.covered("rot of all replicas")
+	} else {
+		m.checkContents()
+	}
+	w.forget(m)
+}
+
+// loseDisk destroys a disk, perhaps while another drains. Only media that report one replica may lose anything.
+func (w *world) loseDisk() {
+	w.logf("episode: lost disk")
+	doomed := filter(w.media, func(m *medium) bool { return m.tolerates() < 1 })
+	d := pick(w, w.disks()...)
+	if other := pick(w, w.disks()...); other != d && w.oneIn(2) {
+		_ = w.drain(other)
+	}
+	time.Sleep(w.between(time.Millisecond, 5*time.Second))
+	w.logf("%v, node %d, is destroyed", d, d.nodeID())
+	d.remove()
+	time.Sleep(w.between(time.Second, time.Minute))
+	if w.oneIn(2) {
+		w.declareLost(d, doomed)
+		return
+	}
+	concurrently(doomed, w.forget)
+	w.deleteUnknownMedia()
+	w.replace(d)
+	w.covered("lost disk")
+}
+
+// declareLost does what "atoll node remove --lost" does. The media that it does not list must stay whole.
+func (w *world) declareLost(d *disk, doomed []*medium) {
+	w.addSuccessor(d)
+	var list *atollv1.ListLossesResponse
+	w.within(requestLimit, "list the losses", func() (err error) {
+		list, err = call(w, w.api().Cluster.ListLosses, &atollv1.ListLossesRequest{Node: d.nodeID()})
+		return err
+	})
+	for _, loss := range list.Losses {
+		w.logf("operator: %s loses %s", loss.Name, loss.Extent)
+		for _, m := range filter(w.media, func(m *medium) bool { return m.name == loss.Name }) {
+			if !slices.Contains(doomed, m) {
+				w.failf("%s was to tolerate the loss of a disk, but loses %s", m.name, loss.Extent)
+			}
+			w.forget(m)
+		}
+	}
+	w.must("declare a disk lost", errorOf(call(w, w.api().Cluster.SetNode, &atollv1.SetNodeRequest{Id: d.nodeID(), State: "removed", Lost: true})))
+	w.covered("declared lost")
+}
+
+// addSuccessor adds a disk like the given one to its machine, and returns the new node.
+func (w *world) addSuccessor(old *disk) uint32 {
+	m := old.machine
+	added, err := call(w, m.process.api.Cluster.AddDisk, &atollv1.AddDiskRequest{Path: m.addDisk(old.diskModel).path})
+	w.must("add a disk", err)
+	return added.Id
+}
+
+func (d *disk) remove() {
+	d.load(d.files.Clone())
+	d.machine.disks = filter(d.machine.disks, func(other *disk) bool { return other != d })
+}
+
+// replaceDisk exchanges a working disk.
+func (w *world) replaceDisk() {
+	w.logf("episode: replaced disk")
+	d := pick(w, w.disks()...)
+	w.replace(d)
+	d.remove()
+	w.covered("replaced disk")
+}
+
+// replace does what "atoll node replace" does.
+func (w *world) replace(old *disk) {
+	id, successor := old.nodeID(), w.addSuccessor(old)
+	w.within(w.plan.recovery, "begin to replace "+old.String(), func() error {
+		return errorOf(call(w, w.api().Cluster.SetNode, &atollv1.SetNodeRequest{Id: id, State: "draining", Heir: successor, Remove: true}))
+	})
+	w.within(w.plan.recovery, "replace "+old.String(), func() error {
+		list, err := ask(w, w.api().Cluster.ListNodes, &atollv1.ListNodesRequest{})
+		for _, n := range list.GetNodes() {
+			if n.Id == id && n.State != "removed" {
+				return fmt.Errorf("node %d is in %d copysets; %v", id, n.Copysets, w.healthy())
+			}
+		}
+		return err
+	})
+}
+
+// loseCatalog restores a backup of the metadata that is older than the last writes.
+func (w *world) loseCatalog() {
+	w.logf("episode: metadata restore")
+	var file bytes.Buffer
+	stream, err := w.machines[0].process.api.Members.BackupCluster(w.ctx, &atollv1.BackupClusterRequest{})
+	w.must("back up the metadata", err)
+	for stream.Receive() {
+		file.Write(stream.Msg().Data)
+	}
+	w.must("back up the metadata", stream.Err())
+	backup, err := catalog.ReadBackup(&file)
+	w.must("read the backup", err)
+	time.Sleep(w.between(time.Second, time.Minute))
+	for _, m := range w.machines {
+		m.cutPower()
+	}
+	w.logf("etcd is lost and refilled")
+	w.etcd = w.newEtcd()
+	w.must("restore the metadata", catalog.Load(w.ctx, w.etcd.Client("operator"), backup))
+	concurrently(w.machines, func(m *machine) {
+		time.Sleep(w.between(time.Millisecond, 10*time.Second))
+		m.boot()
+	})
+	w.covered("metadata restore")
+}

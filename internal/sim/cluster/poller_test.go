@@ -1,0 +1,180 @@
+package cluster
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"os"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/gateway/resp"
+)
+
+// poller is the resp.Poller of a simulated process. Two goroutines for each socket do the kernel's part.
+type poller struct {
+	process *process
+	sockets map[int]*polled
+	pending []unix.EpollEvent
+	changed signal
+}
+
+// socketBuffer is small, so that the event loop meets partial reads and writes.
+const socketBuffer = 16 << 10
+
+type polled struct {
+	conn               tcpConn
+	event              *unix.EpollEvent // event is nil while the socket is not watched.
+	in, out            bytes.Buffer
+	readable, writable signal
+
+	peerDone, broken, shutDown, closed bool
+}
+
+// signal wakes one goroutine, now or at its next wait.
+type signal chan struct{}
+
+func (s signal) send() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+func (p *process) newPoller() resp.Poller {
+	return &poller{process: p, sockets: map[int]*polled{}, changed: make(signal, 1)}
+}
+
+func (p *poller) Pair() (a, b net.Conn, err error) {
+	w := p.process.machine.w
+	addr := fmt.Sprint("unix:/pair", w.nextID())
+	l, err := p.process.Listen(addr)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer l.Close()
+	if a, err = p.process.Dial(w.ctx, addr); err == nil {
+		b, err = l.Accept()
+	}
+	return a, b, err
+}
+
+func (p *poller) Take(c net.Conn) (int, error) {
+	fd := int(p.process.machine.w.nextID())
+	s := &polled{conn: c.(tcpConn), readable: make(signal, 1), writable: make(signal, 1)}
+	p.sockets[fd] = s
+	go p.receive(s)
+	go p.send(s)
+	return fd, nil
+}
+
+func (p *poller) receive(s *polled) {
+	for buf := make([]byte, socketBuffer); !s.peerDone && !s.closed; {
+		if s.in.Len() >= socketBuffer {
+			<-s.readable
+			continue
+		}
+		n, err := s.conn.Read(buf)
+		s.in.Write(buf[:n])
+		s.peerDone = err != nil
+		p.report(s)
+	}
+}
+
+func (p *poller) send(s *polled) {
+	for range s.writable {
+		for s.out.Len() > 0 {
+			_, err := s.conn.Write(bytes.Clone(s.out.Next(socketBuffer)))
+			s.broken = err != nil
+			p.report(s)
+		}
+		if s.closed {
+			_ = s.conn.Close()
+			return
+		}
+		if s.shutDown {
+			_ = s.conn.CloseWrite()
+		}
+	}
+}
+
+func (p *poller) report(s *polled) {
+	if s.event == nil {
+		return
+	}
+	if s.peerDone {
+		s.event.Events |= unix.EPOLLRDHUP
+	}
+	p.pending = append(p.pending, *s.event)
+	p.changed.send()
+}
+
+func (p *poller) Read(fd int, buf []byte) (int, syscall.Errno) {
+	s := p.sockets[fd]
+	if s.in.Len() == 0 && !s.peerDone {
+		return -1, syscall.EAGAIN
+	}
+	s.readable.send()
+	return copy(buf, s.in.Next(len(buf))), 0
+}
+
+func (p *poller) Write(fd int, buf []byte) (int, syscall.Errno) {
+	s := p.sockets[fd]
+	n := min(len(buf), socketBuffer-s.out.Len())
+	switch {
+	case s.broken:
+		return -1, syscall.EPIPE
+	case n == 0:
+		return -1, syscall.EAGAIN
+	}
+	s.out.Write(buf[:n])
+	s.writable.send()
+	return n, 0
+}
+
+func (p *poller) CloseWrite(fd int) {
+	p.sockets[fd].shutDown = true
+	p.sockets[fd].writable.send()
+}
+
+func (p *poller) CloseSocket(fd int) {
+	s := p.sockets[fd]
+	delete(p.sockets, fd)
+	s.closed, s.event = true, nil
+	s.readable.send()
+	s.writable.send()
+}
+
+func (p *poller) Watch(fd int, tag int32) error {
+	p.sockets[fd].event = &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLOUT, Fd: int32(fd), Pad: tag}
+	p.report(p.sockets[fd])
+	return nil
+}
+
+func (p *poller) Events(events []unix.EpollEvent, wait bool) (int, error) {
+	time.Sleep(time.Microsecond) // The clock must advance while the loop polls.
+	for wait && len(p.pending) == 0 {
+		<-p.changed
+	}
+	n := copy(events, p.pending)
+	p.pending = p.pending[n:]
+	return n, nil
+}
+
+func (p *poller) Await(timeout time.Duration) bool {
+	time.Sleep(timeout)
+	return len(p.pending) > 0
+}
+
+func (p *poller) Wake() {
+	p.pending = append(p.pending, unix.EpollEvent{Fd: resp.Woken})
+	p.changed.send()
+}
+
+func (p *poller) Unwatch(fd int)                { p.sockets[fd].event = nil }
+func (*poller) Duplicate(int) (*os.File, error) { return nil, atoll.ErrUnsupported }
+func (*poller) ClearWake()                      {}
+func (*poller) Close()                          {}
