@@ -22,6 +22,8 @@ type Node interface {
 	wire.Node
 	// Evict removes a copy that the node need not hold any more.
 	Evict(ctx context.Context, seg atoll.SegmentID) error
+	// FencedAt returns the epoch below which the node refuses a segment.
+	FencedAt(seg atoll.SegmentID) atoll.Epoch
 	// ScrubMark and SetScrubMark keep on the disk how far its copies were verified.
 	ScrubMark() node.ScrubMark
 	SetScrubMark(m node.ScrubMark) error

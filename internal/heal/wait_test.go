@@ -105,6 +105,25 @@ func (d *drain) stall(h *Healer) catalog.Stall {
 	return r.Healing.Stall
 }
 
+func TestFormerMemberWithLaterEpoch(t *testing.T) {
+	for _, deleted := range []bool{false, true} {
+		withDrain(t, func(d *drain) {
+			former, ctx := d.Node(d.heir), d.t.Context()
+			d.must(former.Create(ctx, d.seg, d.medium.Epoch(), 32))
+			if deleted {
+				d.must(former.Delete(ctx, d.seg, d.medium.Epoch()))
+			} else {
+				d.must(former.Evict(ctx, d.seg))
+			}
+			h := d.run()
+			defer h.Close()
+			if d.holds(d.heir) == deleted || d.finished() == deleted {
+				d.t.Errorf("deleted: %v, copied: %v, stall: %+v", deleted, d.holds(d.heir), d.stall(h))
+			}
+		})
+	}
+}
+
 func TestLeavingNodeThatCannotDelete(t *testing.T) {
 	withDrain(t, func(d *drain) {
 		for range 40 { // The medium's own records leave the first segment.

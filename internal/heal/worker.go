@@ -269,6 +269,8 @@ func (w *worker) copy(ctx context.Context, turn int, j job) error {
 	ctx = qos.WithPacer(ctx, w.pacer)
 	start := time.Now()
 	sealed := catalog.Sealed{Seg: j.seg, Length: j.length}
+	// A former member may have seen a later epoch than the sources. A deletion still refuses its own epoch (H6).
+	j.epoch = max(j.epoch, w.node.FencedAt(j.seg))
 	err := w.h.opts.Nodes.Replicate(ctx, sealed, j.epoch, from, w.id)
 	if errors.Is(err, atoll.ErrExist) {
 		// The member that has this shard's place was read back when it got it.

@@ -40,3 +40,9 @@ func (n *Node) Evict(ctx context.Context, id atoll.SegmentID) error {
 	}
 	return n.putState(state{id: id, epoch: epoch})
 }
+
+// FencedAt returns the epoch below which the node refuses a segment. It outlives an eviction.
+func (n *Node) FencedAt(id atoll.SegmentID) atoll.Epoch {
+	st, _ := n.states.get(id)
+	return st.epoch
+}
