@@ -502,11 +502,25 @@ func (n *Node) remove(ctx context.Context, s *seg) error {
 	n.wg.Go(func() { // No listing shows the segment any more, so nobody would delete it again.
 		select {
 		case <-unused:
-			_ = n.freeFile(s, st, missing) // The node counts a failure among the disk's errors.
+			n.freeFileLate(s, st, missing)
 		case <-n.stop:
 		}
 	})
 	return nil
+}
+
+// freeFileLate is freeFile after the deletion has returned. A later epoch may have reused the file meanwhile.
+func (n *Node) freeFileLate(s *seg, st state, missing bool) {
+	if n.control(context.Background(), s.id) != nil {
+		return
+	}
+	defer n.done(s.id)
+	f, err := n.fs.Open(segmentPath(s.id))
+	if err == nil {
+		_ = f.Close() // Nothing was written.
+	}
+	again, _ := n.lookup(s.id)
+	_ = n.freeFile(s, st, missing || err != nil || again != nil) // The node counts a failure among the disk's errors.
 }
 
 // freeFile frees the space of a removed segment that nobody reads.

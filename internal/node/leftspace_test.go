@@ -28,6 +28,23 @@ func TestCanceledDeleteFreesSpace(t *testing.T) {
 	})
 }
 
+func TestLateFreeSparesNewSegment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, id := memDisk(t, 1), testSeg(1)
+		n := openNode(t, d)
+		must(t, n.Create(bg(), id, 1, 128))
+		must(t, newWriter(id, 1).append(n, 1))
+		d.Inject(host.Rule{Ops: host.OpRead, Delay: time.Minute, Times: 1})
+		go func() { _ = n.Read(bg(), id, 1, make([]byte, atoll.BlockSize)) }()
+		synctest.Wait()
+		must(t, n.Delete(bg(), id, 1))
+		must(t, n.Create(bg(), id, 2, 128))
+		time.Sleep(2 * time.Minute)
+		_, err := d.Open(segmentPath(id))
+		must(t, err)
+	})
+}
+
 func TestFullWhileInodesLack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := memDisk(t, 1)
