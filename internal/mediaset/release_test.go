@@ -12,13 +12,14 @@ import (
 func TestCloseAndOpenBesideHungDisk(t *testing.T) {
 	simulate(t, func(ctx context.Context, s *testServer) {
 		const hang = time.Hour
+		s.process.Nodes.AddLocal(1, s.cluster.Node(1))
 		rec := s.create("volume", catalog.KindVolume)
 		o := s.acquire(rec)
-		s.write(o, 'a')
-		s.cluster.Disk(1).Inject(host.Rule{Ops: host.OpSync, Delay: hang})
+		s.cluster.Disk(1).Inject(host.Rule{Ops: host.OpSyncDir, Delay: hang})
 		defer time.Sleep(hang)
 		defer s.cluster.Disk(1).Heal()
 		began := time.Now()
+		s.write(o, 'a')
 		o.Release()
 		s.check(s.CloseID(ctx, rec.ID), "the volume is not closed")
 		o = s.acquire(rec)
