@@ -66,7 +66,8 @@ type View struct {
 func OpenView(ctx context.Context, opts Options, id atoll.MediumID, spec VersionSpec) (*View, error) {
 	opts = opts.withDefaults()
 	v := &View{opts: opts, from: newForeign(opts, id)}
-	err := opts.Catalog.State().Reconciled() // The backup's head leads to older versions.
+	st := opts.Catalog.State()
+	err := st.Reconciled() // The backup's head leads to older versions.
 	if err == nil {
 		v.rec, err = opts.Catalog.Medium(ctx, id)
 	}
@@ -78,6 +79,11 @@ func OpenView(ctx context.Context, opts Options, id atoll.MediumID, spec Version
 	if err == nil {
 		v.line = newLine(opts, v.rec)
 		err = v.open(ctx, spec)
+	}
+	if errors.Is(err, atoll.ErrNotExist) { // This server may not have noticed a restore yet.
+		if h, unread := opts.Catalog.Head(ctx, id); unread == nil && h.Generation > st.Generation {
+			err = fmt.Errorf("the metadata was just restored from a backup: %w", atoll.ErrUnavailable)
+		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open version %v of medium %v: %w", spec, id, err)
