@@ -317,7 +317,7 @@ func (s *Membership) takeOffice(ctx context.Context, ca *pki.CA) error {
 	s.office.way.Use(etcd.KV())
 	_, proxies, dialed := s.office.set(etcd, nil, nil)
 	s.members.SetEtcd(s.home.socket("etcd.sock"))
-	errs := []error{s.session().SetRoles(ctx, s.Roles()), dialed.Close()}
+	errs := []error{s.publishRoles(ctx), dialed.Close()}
 	for _, p := range proxies {
 		errs = append(errs, p.close())
 	}
@@ -453,7 +453,7 @@ func (s *Membership) leaveOffice(ctx context.Context) error {
 	}
 	s.members.SetEtcd("")
 	s.office.set(nil, proxies, client)
-	err = errors.Join(s.session().SetRoles(ctx, s.Roles()), etcd.Close(), s.home.leaveOffice(others))
+	err = errors.Join(s.publishRoles(ctx), etcd.Close(), s.home.leaveOffice(others))
 	s.log.Info("this server is no longer a controller", "member", s.home.rec.Member)
 	return err
 }
