@@ -173,35 +173,13 @@ func saltsOf(h catalog.Head) (salts map[atoll.Ordinal]crypt.Salt) {
 	return salts
 }
 
-// addSalts fills in the salts of a head that was rebuilt from the nodes. The salts of sealed segments come
-// from the medium's notes, and the others from batch headers.
-func (f *finder) addSalts(ctx context.Context, h *catalog.Head) error {
-	for i := range h.Sealed {
-		h.Sealed[i].Salt = f.salts[h.Sealed[i].Seg.Ordinal]
-	}
-	for i := range h.Unsealed {
-		o := h.Unsealed[i].Seg.Ordinal
-		var err error
-		for _, c := range f.held[o] {
-			if f.scanned[o] || f.salts[o] != 0 {
-				break
-			}
-			c.Length = min(c.Length, 1)
-			_, failed := f.headers(ctx, c)
-			err = errors.Join(err, failed)
-		}
-		if err != nil && f.salts[o] == 0 && f.key() != nil {
-			return fmt.Errorf("read the salt of segment %d: %w", o, errors.Join(err, atoll.ErrUnavailable))
-		}
-		h.Unsealed[i].Salt = f.salts[o]
-	}
-	return nil
-}
-
 // key returns the medium's key as a note or a manifest has it, nil if none does.
 func (f *finder) key() crypt.Wrapped {
 	if f.rec != nil && f.rec.Medium.Encrypted() {
 		return f.rec.Medium.Key
 	}
-	return f.manifestKey
+	if f.newest == nil {
+		return nil
+	}
+	return f.newest.Key
 }

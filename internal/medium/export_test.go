@@ -23,3 +23,9 @@ func (m *Medium) ForgetDropped(ctx context.Context) error {
 		return h, nil
 	})
 }
+
+// WriteNote repeats a head in the log, as the owner does when it has read that head a moment before.
+func (m *Medium) WriteNote(ctx context.Context, h catalog.Head) error {
+	_, err := m.appendOwn(ctx, catalog.Hot, kindNote, uint64(h.Epoch), encodeNote(&h, m.noted(h)))
+	return err
+}

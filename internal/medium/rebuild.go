@@ -75,12 +75,13 @@ const skipEpochs = 1 << 10
 // they list of it, base its first own ordinal if that is known, else 0.
 //
 // Every manifest says what became of the segments before it; what came later is in the
-// notes and on the nodes themselves. So the log is read backwards, headers only, up to
-// the first note or manifest, and then those segments too that were open when that was
-// written. A manifest that was durable but never came into force is as good as one that
-// did: what it takes over is in the catalog before, and nothing is deleted because of it
-// until later. A length that neither says is what Open finds by its rules (R1 to R3):
-// at most records are there twice, under their numbers (W4).
+// notes and on the nodes themselves. So the log is read backwards, headers only: every
+// segment that the newest manifest has not taken over, and the hot lane up to its newest
+// note. Unless a later owner has gone on without it, a manifest that was durable but
+// never came into force is as good as one that did: what it takes over is in the catalog
+// before, and nothing is deleted because of it until later. A length that neither says is
+// what Open finds by its rules (R1 to R3): at most records are there twice, under their
+// numbers (W4).
 //
 // The caller has made sure that copies misses no segment altogether. ErrNotExist if no
 // node holds anything of the medium.
@@ -114,42 +115,34 @@ type finder struct {
 	next    atoll.Ordinal
 	sealed  map[atoll.Ordinal]catalog.Sealed // by notes
 	dropped map[atoll.Ordinal]atoll.SegmentID
-	roots   []Ref // of manifests
 	rec     *noted
 	sets    map[atoll.CopysetID]catalog.Copyset
+	salts   map[atoll.Ordinal]crypt.Salt // by notes and batch headers
 
-	salts       map[atoll.Ordinal]crypt.Salt // by notes and batch headers
-	manifestKey crypt.Wrapped
+	note   *catalog.Head  // The newest note repeats this head.
+	newest *foundManifest // This is the newest whole manifest so far.
+	broken error          // A manifest could not be loaded for this reason.
 }
 
 func (f *finder) find(ctx context.Context, base atoll.Ordinal) (Found, error) {
 	ordinals := slices.Sorted(maps.Keys(f.held))
 	f.next, f.sets = ordinals[len(ordinals)-1]+1, map[atoll.CopysetID]catalog.Copyset{}
-	var open []atoll.Ordinal // when the first hint was written
-	hint := false
 	for _, o := range slices.Backward(ordinals) {
-		if hint && !slices.Contains(open, o) {
-			continue
-		}
-		was, err := f.scan(ctx, o)
-		if err != nil {
+		if err := f.search(ctx, o); err != nil {
 			return Found{}, err
 		}
-		if was != nil {
-			hint, open = true, append(open, was...)
-		}
 	}
-	man, table, err := f.manifest(ctx)
-	if err != nil {
-		return Found{}, err
+	if f.newest == nil && f.broken != nil {
+		return Found{}, fmt.Errorf("no manifest is whole: %w", f.broken)
 	}
 	if f.rec != nil && base == 0 {
 		base = f.rec.Medium.Base()
 	}
 	out := Found{Head: catalog.Head{Medium: f.id, Epoch: f.epoch + skipEpochs, Next: f.next}, Sets: slices.Collect(maps.Values(f.sets))}
 	from := max(base, 1)
-	if man != nil {
-		out.Head.Manifest, f.manifestKey = man.ref.blockRef(f.id), man.Key
+	var table map[atoll.Ordinal]entry
+	if man := f.newest; man != nil {
+		out.Head.Manifest, table = man.ref.blockRef(f.id), man.table
 		from = max(from, atoll.Ordinal(man.First*chunkEntries+1))
 	}
 	for o := from; o < f.next; o++ {
@@ -159,7 +152,47 @@ func (f *finder) find(ctx context.Context, base atoll.Ordinal) (Found, error) {
 		out.Record, out.RecordRev, out.RecordGeneration = &f.rec.Medium, f.rec.Rev, f.rec.Generation
 	}
 	out.Key = f.key()
-	return out, f.addSalts(ctx, &out.Head)
+	return out, f.describeUnsealed(ctx, &out.Head)
+}
+
+// search scans a segment if it can hold a newer manifest or note than those seen so far. A manifest lies
+// in a segment that was open or not yet registered when the previous one was drafted.
+func (f *finder) search(ctx context.Context, o atoll.Ordinal) error {
+	_, sealed := f.sealed[o]
+	ended := f.newest != nil && f.newest.ends(o)
+	if ended && (f.note != nil || f.newest.table[o].Lane != catalog.Hot) {
+		return nil
+	}
+	if n := f.note; n != nil && o < n.Next && !unsealedOrdinal(*n, o) &&
+		!slices.ContainsFunc(n.Sealed, func(s catalog.Sealed) bool { return s.Seg.Ordinal == o }) {
+		return nil // The segment was dropped, or the note's manifest has taken it over.
+	}
+	err := f.scan(ctx, o)
+	if (ended || sealed) && isDamage(err) {
+		return nil // The head needs nothing from this segment, and an error would keep every medium closed.
+	}
+	return err
+}
+
+// describeUnsealed takes the lanes and salts of a head's unsealed segments from their first batches.
+// Replay would apply the old blocks in a bulk segment as new writes if it were listed as hot.
+func (f *finder) describeUnsealed(ctx context.Context, h *catalog.Head) error {
+	for i := range h.Unsealed {
+		u := &h.Unsealed[i]
+		o := u.Seg.Ordinal
+		if !f.scanned[o] {
+			if _, err := f.index(ctx, o, 1); err != nil {
+				return err
+			}
+		}
+		u.Lane, u.Salt = f.lanes[o], f.salts[o]
+	}
+	return nil
+}
+
+// isDamage reports whether a read has failed in a way that no retry changes.
+func isDamage(err error) bool {
+	return errors.Is(err, atoll.ErrCorrupt) || errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrIO)
 }
 
 // place enters what is known of a segment that the manifest does not know the end of.
@@ -171,6 +204,7 @@ func (f *finder) place(h *catalog.Head, o atoll.Ordinal, table map[atoll.Ordinal
 	copies := f.held[o]
 	switch s, is := f.sealed[o]; {
 	case is:
+		s.Salt = f.salts[o]
 		h.Sealed = append(h.Sealed, s)
 	case f.dropped[o] != (atoll.SegmentID{}):
 		h.Dropped = append(h.Dropped, f.dropped[o])
@@ -185,7 +219,7 @@ func (f *finder) place(h *catalog.Head, o atoll.Ordinal, table map[atoll.Ordinal
 		for _, c := range copies {
 			size = max(size, c.Size, c.Length)
 		}
-		h.Unsealed = append(h.Unsealed, catalog.Unsealed{Seg: copies[0].Seg, Lane: f.lanes[o], Size: size})
+		h.Unsealed = append(h.Unsealed, catalog.Unsealed{Seg: copies[0].Seg, Size: size})
 	}
 }
 
@@ -196,40 +230,50 @@ func (f *finder) anySet() atoll.CopysetID {
 	return 0
 }
 
-// scan reads the headers of a segment and notes what is of this package. It returns
-// the ordinals that were unsealed when a note or manifest in it was written, not nil if
-// there is one.
-func (f *finder) scan(ctx context.Context, o atoll.Ordinal) (open []atoll.Ordinal, err error) {
-	if f.scanned[o] {
-		return nil, nil
+// scan reads the notes and manifests in a segment, the newest first.
+func (f *finder) scan(ctx context.Context, o atoll.Ordinal) error {
+	refs, err := f.index(ctx, o, ^atoll.BlockNo(0))
+	if err != nil {
+		return err
 	}
+	f.scanned[o] = true
+	for _, r := range slices.Backward(refs) {
+		switch {
+		case r.kind == kindNote:
+			err = f.takeNote(ctx, r.ref)
+		case f.note == nil || r.epoch >= f.note.Epoch: // Of earlier owners' manifests, only the one that the note names counts.
+			err = f.takeRoot(ctx, r.ref)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// index returns the notes and manifests in the first blocks of a segment, from the longest replica that can be read.
+func (f *finder) index(ctx context.Context, o atoll.Ordinal, blocks atoll.BlockNo) ([]ownRef, error) {
 	copies := slices.Clone(f.held[o])
 	slices.SortStableFunc(copies, func(a, b stream.Copy) int { return cmp.Compare(b.Length, a.Length) })
+	var failed error
 	for _, c := range copies {
-		var refs []ownRef
-		if refs, err = f.headers(ctx, c); err != nil {
-			continue // damaged or not reached: the next copy
+		c.Length = min(c.Length, blocks)
+		refs, err := f.headers(ctx, c)
+		if err == nil {
+			return refs, nil
 		}
-		f.scanned[o] = true
-		for _, r := range refs {
-			was, err := f.take(ctx, r)
-			if err != nil {
-				return nil, err
-			}
-			open = append(open, was...)
-			if open == nil {
-				open = []atoll.Ordinal{}
-			}
+		if failed == nil || isDamage(failed) {
+			failed = err
 		}
-		return open, nil
 	}
-	return nil, fmt.Errorf("read segment %d: %w", o, errors.Join(err, atoll.ErrUnavailable))
+	return nil, fmt.Errorf("read segment %d: %w", o, errors.Join(failed, atoll.ErrUnavailable))
 }
 
 // ownRef is a note or the root of a manifest.
 type ownRef struct {
-	kind segment.Kind
-	ref  Ref
+	kind  segment.Kind
+	epoch atoll.Epoch
+	ref   Ref
 }
 
 // headers reads a copy's headers and returns the notes and manifests in it. A batch
@@ -277,32 +321,24 @@ func (f *finder) header(h segment.Header, refs []ownRef) []ownRef {
 	for i := range h.Records() {
 		r := h.Record(i)
 		if r.Kind == kindManifest || r.Kind == kindNote {
-			refs = append(refs, ownRef{r.Kind, Ref{Ordinal: seg.Ordinal, Copyset: seg.Copyset, Block: block, Blocks: atoll.BlockNo(r.Blocks)}})
+			refs = append(refs, ownRef{r.Kind, h.Epoch(), Ref{Ordinal: seg.Ordinal, Copyset: seg.Copyset, Block: block, Blocks: atoll.BlockNo(r.Blocks)}})
 		}
 		block, n = block+atoll.BlockNo(r.Blocks), n+int(r.Blocks)
 	}
 	return refs
 }
 
-// take reads a note or the root of a manifest.
-func (f *finder) take(ctx context.Context, r ownRef) (open []atoll.Ordinal, err error) {
-	p, err := f.read(ctx, r.ref)
+// takeNote reads a note. The first one is the newest, and leads to the manifest that was in force.
+func (f *finder) takeNote(ctx context.Context, ref Ref) error {
+	p, err := f.read(ctx, ref)
 	if err != nil {
-		return nil, err
-	}
-	if r.kind == kindManifest {
-		r.ref.CRC = segment.CRC(p)
-		f.roots = append(f.roots, r.ref)
-		return f.openAt(ctx, r.ref)
+		return err
 	}
 	h, rec, err := parseNote(p)
 	if err != nil || h.Medium != f.id {
-		return nil, errors.Join(err, fmt.Errorf("read note in segment %d: %w", r.ref.Ordinal, atoll.ErrCorrupt))
+		return errors.Join(err, fmt.Errorf("read note in segment %d: %w", ref.Ordinal, atoll.ErrCorrupt))
 	}
 	f.epoch, f.next = max(f.epoch, h.Epoch), max(f.next, h.Next)
-	if h.Manifest != nil {
-		f.roots = append(f.roots, fromBlockRef(h.Manifest))
-	}
 	for _, s := range h.Sealed {
 		s.Unverified = nil // long ago
 		f.sealed[s.Seg.Ordinal] = s
@@ -312,7 +348,6 @@ func (f *finder) take(ctx context.Context, r ownRef) (open []atoll.Ordinal, err 
 	}
 	for _, u := range h.Unsealed {
 		f.lanes[u.Seg.Ordinal] = u.Lane
-		open = append(open, u.Seg.Ordinal)
 	}
 	if rec != nil {
 		maps.Copy(f.salts, rec.Salts)
@@ -325,56 +360,57 @@ func (f *finder) take(ctx context.Context, r ownRef) (open []atoll.Ordinal, err 
 			}
 		}
 	}
-	return open, nil
+	if f.note != nil {
+		return nil
+	}
+	if f.note = h; h.Manifest == nil {
+		return nil
+	}
+	return f.takeManifest(ctx, fromBlockRef(h.Manifest))
 }
 
-// openAt returns the segments that were unsealed when a manifest was written. One that
-// cannot be loaded, since it was never finished, says nothing.
-func (f *finder) openAt(ctx context.Context, ref Ref) (open []atoll.Ordinal, err error) {
-	m, table, err := f.load(ctx, ref)
+// takeRoot is takeManifest for a root whose checksum is not known.
+func (f *finder) takeRoot(ctx context.Context, ref Ref) error {
+	p, err := f.read(ctx, ref)
 	if err != nil {
-		return nil, ctx.Err()
+		return err
 	}
-	f.next, f.epoch = max(f.next, m.Next), max(f.epoch, m.Epoch)
-	for o, e := range table {
-		if e.State == stateOpen {
-			open = append(open, o)
-		}
+	ref.CRC = segment.CRC(p)
+	return f.takeManifest(ctx, ref)
+}
+
+// takeManifest keeps a manifest if it is whole and the newest so far. An old one may have lost its parts,
+// but a node that does not answer is an error, since an older manifest must not take this one's place.
+func (f *finder) takeManifest(ctx context.Context, ref Ref) error {
+	err := f.load(ctx, ref)
+	if isDamage(err) {
+		f.broken = err
+		return nil
 	}
-	return open, nil
+	return err
 }
 
 // foundManifest is a manifest with its place.
 type foundManifest struct {
 	*manifest
-	ref Ref
+	ref   Ref
+	table map[atoll.Ordinal]entry
 }
 
-// manifest returns the newest manifest that is whole, nil if there is none.
-func (f *finder) manifest(ctx context.Context) (best *foundManifest, table map[atoll.Ordinal]entry, err error) {
-	slices.SortFunc(f.roots, func(a, b Ref) int { return cmp.Or(cmp.Compare(a.Ordinal, b.Ordinal), cmp.Compare(a.Block, b.Block)) })
-	var bad error
-	for _, ref := range slices.Compact(f.roots) {
-		m, t, err := f.load(ctx, ref)
-		if ctx.Err() != nil {
-			return nil, nil, ctx.Err()
-		}
-		if err != nil {
-			bad = err
-			continue
-		}
-		if best == nil || m.Epoch > best.Epoch || m.Epoch == best.Epoch && m.Serial > best.Serial {
-			best, table = &foundManifest{m, ref}, t
-		}
-	}
-	if best == nil && bad != nil {
-		return nil, nil, fmt.Errorf("no manifest is whole: %w", bad)
-	}
-	return best, table, nil
+// ends reports whether the manifest knows how a segment ended.
+func (m *foundManifest) ends(o atoll.Ordinal) bool {
+	state := m.table[o].State
+	return o <= atoll.Ordinal(m.First*chunkEntries) || state != stateNone && state != stateOpen
 }
 
-// load reads a manifest with its versions and its segment table.
-func (f *finder) load(ctx context.Context, ref Ref) (*manifest, map[atoll.Ordinal]entry, error) {
+// follows reports whether m was written after other. A manifest whose write has failed shares its serial number with the next.
+func (m *foundManifest) follows(other *foundManifest) bool {
+	return cmp.Or(cmp.Compare(m.Epoch, other.Epoch), cmp.Compare(m.Serial, other.Serial), cmp.Compare(m.Next, other.Next),
+		cmp.Compare(m.ref.Ordinal, other.ref.Ordinal), cmp.Compare(m.ref.Block, other.ref.Block)) > 0
+}
+
+// load reads a manifest with its versions and, if it is the newest, its segment table.
+func (f *finder) load(ctx context.Context, ref Ref) error {
 	read := func(r Ref) ([]byte, error) {
 		p, err := f.read(ctx, r)
 		if err == nil && segment.CRC(p) != r.CRC {
@@ -382,9 +418,13 @@ func (f *finder) load(ctx context.Context, ref Ref) (*manifest, map[atoll.Ordina
 		}
 		return p, err
 	}
-	m, err := loadRoot(f.id, ref, read)
+	root, err := loadRoot(f.id, ref, read)
 	if err != nil {
-		return nil, nil, err
+		return err
+	}
+	m := &foundManifest{manifest: root, ref: ref}
+	if f.newest != nil && !m.follows(f.newest) {
+		return nil
 	}
 	table := map[atoll.Ordinal]entry{}
 	for i, r := range m.Chunks {
@@ -396,13 +436,15 @@ func (f *finder) load(ctx context.Context, ref Ref) (*manifest, map[atoll.Ordina
 		}
 		entries, err := readChunk(f.id, m.First+i, r, read)
 		if err != nil {
-			return nil, nil, err
+			return err
 		}
 		for j, e := range entries {
 			table[atoll.Ordinal((m.First+i)*chunkEntries+1+j)] = e
 		}
 	}
-	return m, table, nil
+	m.table, f.newest = table, m
+	f.next, f.epoch = max(f.next, m.Next), max(f.epoch, m.Epoch)
+	return nil
 }
 
 // read reads a record of this package from any copy that has it.
@@ -422,7 +464,9 @@ func (f *finder) read(ctx context.Context, r Ref) ([]byte, error) {
 				return p, nil
 			}
 		}
-		err = fmt.Errorf("read from node %v: %w", c.Node, nerr)
+		if isDamage(err) { // A replica that did not answer may be whole.
+			err = fmt.Errorf("read from node %v: %w", c.Node, nerr)
+		}
 	}
 	return nil, err
 }

@@ -268,7 +268,7 @@ func (m *Medium) remove(ctx context.Context, o atoll.Ordinal) bool {
 func (m *Medium) completeCopies(ctx context.Context) (outdated bool) {
 	for _, s := range m.unverified() {
 		if ctx.Err() != nil || !m.Serves() {
-			return false
+			return outdated
 		}
 		still, err := m.complete(ctx, s)
 		if slices.Equal(still, s.Unverified) {
@@ -278,7 +278,7 @@ func (m *Medium) completeCopies(ctx context.Context) (outdated bool) {
 		}
 		err = m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headVerified(h, s.Seg, still), nil })
 		if m.note(err) != nil {
-			return false
+			return outdated
 		}
 		m.setUnverified(s.Seg.Ordinal, still)
 		outdated = outdated || sealedAt(m.own.head(), s.Seg) < 0

@@ -1,0 +1,193 @@
+package medium_test
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/medium/mediumtest"
+	"github.com/atollstore/atoll/internal/stream"
+)
+
+// writtenBook returns a new book that has a value and a manifest.
+func writtenBook(t *testing.T, c *mediumtest.Cluster, segmentBlocks int) *book {
+	o := c.Owner("a")
+	b, err := openBook(o, o.Create("book", segmentBlocks).ID)
+	must(t, err)
+	must(t, errors.Join(b.put(1, 1), b.checkpoint()))
+	return b
+}
+
+// stored returns what the catalog and the nodes hold of a book once it is idle.
+func (b *book) stored(t *testing.T) (catalog.Head, []stream.Copy) {
+	t.Helper()
+	synctest.Wait()
+	h, err := b.o.Catalog.Head(t.Context(), b.m.Info().ID)
+	must(t, err)
+	copies, err := b.o.Nodes.List(t.Context(), h.Medium)
+	must(t, err)
+	return h, copies
+}
+
+// checkFound compares the head that Find builds with the catalog's.
+func (b *book) checkFound(t *testing.T) medium.Found {
+	t.Helper()
+	h, copies := b.stored(t)
+	f, err := medium.Find(t.Context(), b.o.Nodes, h.Medium, 0, copies)
+	must(t, err)
+	if f.Head.Manifest == nil || *f.Head.Manifest != *h.Manifest {
+		t.Fatalf("found the manifest %+v, want %+v", f.Head.Manifest, h.Manifest)
+	}
+	for _, u := range f.Head.Unsealed {
+		for _, s := range h.Sealed {
+			if s.Seg == u.Seg && s.Lane != u.Lane {
+				t.Fatalf("found %v in lane %v, want %v", u.Seg, u.Lane, s.Lane)
+			}
+		}
+	}
+	return f
+}
+
+// writeBulk appends to the bulk lane, where manifests go from then on.
+func (b *book) writeBulk(t *testing.T) {
+	t.Helper()
+	must(t, errors.Join(b.put(2, 2), b.m.Roll(t.Context(), catalog.Hot), b.put(3, 3), b.checkpoint()))
+	o, runs, err := b.pick(b.cur[2].at.Ordinal())
+	must(t, err)
+	must(t, b.m.Move(t.Context(), o, runs))
+}
+
+// Segments are so small here that a manifest often spans several of them.
+func TestFindAgreesWithCatalog(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		b, rng := writtenBook(t, c, 16), rand.New(rand.NewPCG(1, 1))
+		for i := range uint64(200) {
+			var err error
+			switch rng.IntN(8) {
+			case 0:
+				err = b.checkpoint()
+			case 1:
+				_, err = b.backup()
+			case 2, 3:
+				_, err = b.compact()
+			default:
+				err = b.put(rng.Uint64N(25), i)
+			}
+			must(t, err)
+			b.checkFound(t)
+		}
+	})
+}
+
+// Other writes can come between reading the head and writing its note.
+func TestFindLooksPastOutdatedNote(t *testing.T) {
+	for name, sealedFirst := range map[string]bool{"segment registered later": false, "manifest in force later": true} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+				ctx, b := t.Context(), writtenBook(t, c, 64)
+				noted, _ := b.stored(t)
+				b.writeBulk(t)
+				must(t, b.m.Roll(ctx, catalog.Bulk))
+				if sealedFirst {
+					old := noted.Manifest
+					noted, _ = b.stored(t)
+					noted.Manifest = old
+				}
+				must(t, b.m.Roll(ctx, catalog.Hot))
+				synctest.Wait()
+				must(t, b.m.WriteNote(ctx, noted))
+				b.checkFound(t)
+			})
+		})
+	}
+}
+
+// failCheckpoint leaves a manifest in the log that never comes into force.
+func (b *book) failCheckpoint(t *testing.T, c *mediumtest.Cluster) {
+	t.Helper()
+	before, _ := b.stored(t)
+	mark := b.m.Mark(t.Context())
+	c.SlowCatalog(500 * time.Millisecond)
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	err := b.m.Checkpoint(ctx, mark, b.root.encode(before.Medium, 0))
+	c.SlowCatalog(0)
+	if after, _ := b.stored(t); err == nil || *after.Manifest != *before.Manifest {
+		t.Fatalf("the checkpoint came into force: %v", err)
+	}
+}
+
+func TestFindPrefersRetryOfFailedManifest(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		b := writtenBook(t, c, 64)
+		b.failCheckpoint(t, c)
+		must(t, errors.Join(b.put(2, 2), b.checkpoint()))
+		b.checkFound(t)
+	})
+}
+
+func TestFindIgnoresManifestThatNextOwnerLacked(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		b := writtenBook(t, c, 64)
+		b.failCheckpoint(t, c)
+		b.o.Die()
+		time.Sleep(2 * atoll.LeaseTTL)
+		b, err := openBook(c.Owner("b"), b.m.Info().ID)
+		must(t, err)
+		must(t, b.put(2, 2))
+		time.Sleep(1500 * time.Millisecond)
+		b.checkFound(t)
+	})
+}
+
+func TestFindReadsRecordBehindManifests(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		ctx, b := t.Context(), writtenBook(t, c, 64)
+		b.writeBulk(t)
+		b.m.NoteRecord(ctx)
+		must(t, errors.Join(b.m.Roll(ctx, catalog.Hot), b.m.Roll(ctx, catalog.Bulk)))
+		must(t, b.m.Edit(ctx, func(*medium.State) error { return nil }))
+		if f := b.checkFound(t); f.Record == nil || f.Record.Name != "book" {
+			t.Fatalf("found the record %+v", f.Record)
+		}
+	})
+}
+
+// Whichever segment is out of reach, Find fails or returns the newest manifest.
+func TestFindWaitsForUnreachableManifest(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		ctx, b := t.Context(), writtenBook(t, c, 16)
+		b.writeBulk(t)
+		refused := 0
+		for i := range uint64(12) {
+			must(t, b.put(i, i))
+			_, err := b.backup()
+			must(t, err)
+			h, all := b.stored(t)
+			for o := range h.Next {
+				copies := slices.Clone(all)
+				for i := range copies {
+					if copies[i].Seg.Ordinal == o {
+						copies[i].Node = 99
+					}
+				}
+				f, err := medium.Find(ctx, b.o.Nodes, h.Medium, 0, copies)
+				if errors.Is(err, atoll.ErrUnreachable) {
+					refused++
+				} else if err != nil || *f.Head.Manifest != *h.Manifest {
+					t.Fatalf("without segment %d: found %+v, %v; want %+v", o, f.Head.Manifest, err, h.Manifest)
+				}
+			}
+		}
+		if refused == 0 {
+			t.Fatal("no segment was needed")
+		}
+	})
+}
