@@ -96,7 +96,7 @@ func (c *Catalog) PutFoundHead(ctx context.Context, h Head) error {
 			return fmt.Errorf("record head of medium %v: %w", h.Medium, err)
 		}
 		if old, err := decodeHead(got[0]); err == nil {
-			h.Epoch, h.Next = max(h.Epoch, old.Epoch), max(h.Next, old.Next)
+			h = h.past(old)
 		}
 		w := c.mark()
 		res, ok, err := c.commit(ctx, w, Txn{
@@ -115,6 +115,34 @@ func (c *Catalog) PutFoundHead(ctx context.Context, h Head) error {
 		}
 	}
 	return fmt.Errorf("record head of medium %v: %w", h.Medium, atoll.ErrConflict)
+}
+
+// past returns a found head that continues after the backup's. The backup may have registered segments
+// that no node holds, and replay fails unless the head accounts for each.
+func (h Head) past(old Head) Head {
+	h.Sealed, h.Unsealed, h.Dropped = slices.Clip(h.Sealed), slices.Clip(h.Unsealed), slices.Clip(h.Dropped)
+	for _, s := range old.Sealed {
+		if s.Seg.Ordinal >= h.Next {
+			h.Sealed = append(h.Sealed, s)
+		}
+	}
+	for _, seg := range old.Dropped {
+		if seg.Ordinal >= h.Next {
+			h.Dropped = append(h.Dropped, seg)
+		}
+	}
+	for _, u := range old.Unsealed {
+		if u.Seg.Ordinal >= h.Next {
+			h.Unsealed = append(h.Unsealed, u)
+		}
+	}
+	for _, r := range old.Abandoned {
+		if r.Last >= h.Next {
+			h.Abandoned = append(h.Abandoned, OrdinalRange{max(r.First, h.Next), r.Last})
+		}
+	}
+	h.Epoch, h.Next = max(h.Epoch, old.Epoch), max(h.Next, old.Next)
+	return h
 }
 
 // PutFoundMedium records a medium that the backup does not know, or knows as it was

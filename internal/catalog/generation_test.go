@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -116,6 +117,36 @@ func TestFoundMediumLeavesTheTrash(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The backup was taken during an outage of the nodes, which hold none of the last segments that it lists.
+func TestFoundHeadAccountsForUnwrittenSegments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, lost := t.Context(), kv.NewMemory(kv.MemoryOptions{})
+		defer lost.Close()
+		old := openCatalog(t, lost.Client("a"))
+		defer old.Close()
+		m := must(old.CreateMedium(ctx, volume("v")))(t)
+		restored := restoredStore(t, old)
+		defer restored.Close()
+		c := openCatalog(t, restored.Client("a"))
+		defer c.Close()
+
+		seg := func(o atoll.Ordinal) atoll.SegmentID { return atoll.SegmentID{Medium: m.ID, Ordinal: o, Copyset: 1} }
+		backup := Head{Medium: m.ID, Next: 7, Abandoned: []OrdinalRange{{2, 3}}, Dropped: []atoll.SegmentID{seg(4)},
+			Sealed: []Sealed{{Seg: seg(5), Length: 1}}, Unsealed: []Unsealed{{Seg: seg(1)}, {Seg: seg(6)}}}
+		found := Head{Medium: m.ID, Next: 3, Sealed: []Sealed{{Seg: seg(1), Length: 9}}, Dropped: []atoll.SegmentID{seg(2)}}
+		for _, h := range []Head{backup, found, found} {
+			if err := c.PutFoundHead(ctx, h); err != nil {
+				t.Fatal(err)
+			}
+		}
+		h := must(c.Head(ctx, m.ID))(t)
+		if h.Next != 7 || len(h.Sealed) != 2 || !slices.Equal(h.Unsealed, backup.Unsealed[1:]) ||
+			!slices.Equal(h.Dropped, []atoll.SegmentID{seg(2), seg(4)}) || !slices.Equal(h.Abandoned, []OrdinalRange{{3, 3}}) {
+			t.Errorf("the head is %+v", h)
+		}
+	})
 }
 
 // A backup of a catalog that was never reconciled is as old as the backup that it came from.

@@ -152,10 +152,10 @@ func (c *comparer) find(ctx context.Context, inv *inventory) (map[atoll.MediumID
 			for id := range todo {
 				f, err := c.findOne(ctx, id, inv.media[id])
 				mu.Lock()
-				if err != nil {
-					errs = append(errs, err)
-				} else {
+				if err == nil {
 					out[id] = f
+				} else if !errors.Is(err, errLeftovers) {
+					errs = append(errs, err)
 				}
 				mu.Unlock()
 			}
@@ -164,6 +164,9 @@ func (c *comparer) find(ctx context.Context, inv *inventory) (map[atoll.MediumID
 	wg.Wait()
 	return out, errors.Join(errs...)
 }
+
+// errLeftovers means that the nodes hold only the remains of a medium, which must not keep the others closed.
+var errLeftovers = errors.New("only leftovers")
 
 func (c *comparer) findOne(ctx context.Context, id atoll.MediumID, copies []stream.Copy) (medium.Found, error) {
 	base := atoll.Ordinal(0)
@@ -174,7 +177,13 @@ func (c *comparer) findOne(ctx context.Context, id atoll.MediumID, copies []stre
 	case !errors.Is(err, atoll.ErrNotExist):
 		return medium.Found{}, err
 	}
-	return medium.Find(ctx, c.w.nodes, id, base, copies)
+	deleted := err != nil || rec.State == catalog.MediumDeleting
+	f, err := medium.Find(ctx, c.w.nodes, id, base, copies)
+	if deleted && errors.Is(err, medium.ErrNoManifest) {
+		c.w.log.Warn("nodes hold part of a deleted or unknown medium; leaving it out", "medium", id, "replicas", len(copies), "err", err)
+		return f, errLeftovers
+	}
+	return f, err
 }
 
 // record enters what was found. It may be repeated.

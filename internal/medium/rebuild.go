@@ -67,6 +67,9 @@ func (f *Found) Doubt(st *catalog.State, copies []stream.Copy) {
 	}
 }
 
+// ErrNoManifest is Find's error if a medium had manifests and the nodes hold none of them whole.
+var ErrNoManifest = errors.New("no manifest is whole")
+
 // skipEpochs is how far the epoch of a head that was found lies above all that were
 // seen: owners that wrote nothing leave no trace but fences.
 const skipEpochs = 1 << 10
@@ -133,7 +136,7 @@ func (f *finder) find(ctx context.Context, base atoll.Ordinal) (Found, error) {
 		}
 	}
 	if f.newest == nil && f.broken != nil {
-		return Found{}, fmt.Errorf("no manifest is whole: %w", f.broken)
+		return Found{}, fmt.Errorf("%w: %w", ErrNoManifest, f.broken)
 	}
 	if f.rec != nil && base == 0 {
 		base = f.rec.Medium.Base()
@@ -169,7 +172,7 @@ func (f *finder) search(ctx context.Context, o atoll.Ordinal) error {
 	}
 	err := f.scan(ctx, o)
 	if (ended || sealed) && isDamage(err) {
-		return nil // The head needs nothing from this segment, and an error would keep every medium closed.
+		return nil // The length is known, and an error would keep every medium closed.
 	}
 	return err
 }
@@ -190,7 +193,7 @@ func (f *finder) describeUnsealed(ctx context.Context, h *catalog.Head) error {
 	return nil
 }
 
-// isDamage reports whether a read has failed in a way that no retry changes.
+// isDamage reports whether a node has answered a read, but could not deliver the data.
 func isDamage(err error) bool {
 	return errors.Is(err, atoll.ErrCorrupt) || errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrIO)
 }
@@ -230,25 +233,29 @@ func (f *finder) anySet() atoll.CopysetID {
 	return 0
 }
 
-// scan reads the notes and manifests in a segment, the newest first.
+// scan reads the notes and manifests in a segment, the newest first. It reports a damaged one after it has read the others.
 func (f *finder) scan(ctx context.Context, o atoll.Ordinal) error {
 	refs, err := f.index(ctx, o, ^atoll.BlockNo(0))
 	if err != nil {
 		return err
 	}
 	f.scanned[o] = true
+	var damage error
 	for _, r := range slices.Backward(refs) {
+		var err error
 		switch {
 		case r.kind == kindNote:
 			err = f.takeNote(ctx, r.ref)
 		case f.note == nil || r.epoch >= f.note.Epoch: // Of earlier owners' manifests, only the one that the note names counts.
 			err = f.takeRoot(ctx, r.ref)
 		}
-		if err != nil {
+		if isDamage(err) {
+			damage = err
+		} else if err != nil {
 			return err
 		}
 	}
-	return nil
+	return damage
 }
 
 // index returns the notes and manifests in the first blocks of a segment, from the longest replica that can be read.
@@ -258,6 +265,9 @@ func (f *finder) index(ctx context.Context, o atoll.Ordinal, blocks atoll.BlockN
 	var failed error
 	for _, c := range copies {
 		c.Length = min(c.Length, blocks)
+		if failed != nil && !isDamage(failed) && c.Length < min(copies[0].Length, blocks) {
+			break // A lagging replica cannot stand in for one that did not answer.
+		}
 		refs, err := f.headers(ctx, c)
 		if err == nil {
 			return refs, nil

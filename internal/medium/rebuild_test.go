@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
 	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/wire"
 )
 
 // writtenBook returns a new book that has a value and a manifest.
@@ -50,6 +51,9 @@ func (b *book) checkFound(t *testing.T) medium.Found {
 			if s.Seg == u.Seg && s.Lane != u.Lane {
 				t.Fatalf("found %v in lane %v, want %v", u.Seg, u.Lane, s.Lane)
 			}
+		}
+		if u.Seg == h.Manifest.Seg && slices.ContainsFunc(h.Unsealed, func(v catalog.Unsealed) bool { return v.Seg == u.Seg && v.Lane != u.Lane }) {
+			t.Fatalf("found the manifest's segment in lane %v", u.Lane)
 		}
 	}
 	return f
@@ -160,34 +164,81 @@ func TestFindReadsRecordBehindManifests(t *testing.T) {
 	})
 }
 
-// Whichever segment is out of reach, Find fails or returns the newest manifest.
-func TestFindWaitsForUnreachableManifest(t *testing.T) {
+// failingNode is a node whose reads end with the error of fail, if there is one.
+type failingNode struct {
+	wire.Node
+	fail func(atoll.SegmentID) error
+}
+
+func (n failingNode) Read(ctx context.Context, seg atoll.SegmentID, block atoll.BlockNo, dst []byte) error {
+	if err := n.fail(seg); err != nil {
+		return err
+	}
+	return n.Node.Read(ctx, seg, block, dst)
+}
+
+// findFailing runs Find on failing nodes. Unless that fails, it must return the manifest in force.
+func (b *book) findFailing(t *testing.T, c *mediumtest.Cluster, fail func(atoll.SegmentID) error) error {
+	t.Helper()
+	h, copies := b.stored(t)
+	nodes := stream.NewNodes(stream.NodesOptions{Catalog: b.o.Catalog, Dial: func(n catalog.Node) wire.Node {
+		return failingNode{c.Node(n.ID), fail}
+	}})
+	defer nodes.Close()
+	f, err := medium.Find(t.Context(), nodes, h.Medium, 0, copies)
+	if err == nil && *f.Head.Manifest != *h.Manifest {
+		t.Fatalf("found the manifest %+v, want %+v", f.Head.Manifest, h.Manifest)
+	}
+	return err
+}
+
+func TestFindTakesNoOlderManifestAfterTimeout(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
-		ctx, b := t.Context(), writtenBook(t, c, 16)
-		b.writeBulk(t)
-		refused := 0
-		for i := range uint64(12) {
-			must(t, b.put(i, i))
-			_, err := b.backup()
-			must(t, err)
-			h, all := b.stored(t)
-			for o := range h.Next {
-				copies := slices.Clone(all)
-				for i := range copies {
-					if copies[i].Seg.Ordinal == o {
-						copies[i].Node = 99
-					}
+		b := writtenBook(t, c, 64)
+		must(t, errors.Join(b.put(2, 2), b.checkpoint()))
+		for first, reads := 1, 1; first <= reads; first++ {
+			reads = 0
+			err := b.findFailing(t, c, func(atoll.SegmentID) error {
+				if reads++; reads >= first && reads < first+3 { // One read fails on all three replicas.
+					return atoll.ErrTimeout
 				}
-				f, err := medium.Find(ctx, b.o.Nodes, h.Medium, 0, copies)
-				if errors.Is(err, atoll.ErrUnreachable) {
-					refused++
-				} else if err != nil || *f.Head.Manifest != *h.Manifest {
-					t.Fatalf("without segment %d: found %+v, %v; want %+v", o, f.Head.Manifest, err, h.Manifest)
-				}
+				return nil
+			})
+			if errors.Is(err, atoll.ErrTimeout) != (first <= reads) {
+				t.Fatalf("timeout from read %d of %d: %v", first, reads, err)
 			}
 		}
-		if refused == 0 {
-			t.Fatal("no segment was needed")
+	})
+}
+
+func TestFindWaitsForLongestReplica(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		b := writtenBook(t, c, 64)
+		h, copies := b.stored(t)
+		for i := range copies {
+			if copies[i].Node != 1 {
+				copies[i].Length = 0
+			}
 		}
+		c.Kill(1)
+		if f, err := medium.Find(t.Context(), b.o.Nodes, h.Medium, 0, copies); !errors.Is(err, atoll.ErrUnavailable) {
+			t.Fatalf("found %+v, %v", f.Head, err)
+		}
+	})
+}
+
+func TestFindPassesOverDamagedOldNote(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		ctx, b := t.Context(), writtenBook(t, c, 64)
+		for key := range uint64(2) {
+			must(t, errors.Join(b.m.Roll(ctx, catalog.Hot), b.put(key, 2)))
+			b.m.NoteRecord(ctx)
+		}
+		must(t, b.findFailing(t, c, func(seg atoll.SegmentID) error {
+			if seg.Ordinal == b.cur[0].at.Ordinal() {
+				return atoll.ErrCorrupt
+			}
+			return nil
+		}))
 	})
 }

@@ -1,0 +1,40 @@
+package maintenance
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/stream"
+)
+
+// A deletion has removed the manifest's segment, and left one whose note names that manifest.
+func TestLeftoversDoNotBlockReconciliation(t *testing.T) {
+	withLossCluster(t, func(t *testing.T, c lossCluster) {
+		ctx, o := t.Context(), c.owner
+		id := o.Create("data", 32).ID
+		m := o.Open(id)
+		c.must(m.Replay(ctx, func(medium.Record) error { return nil }))
+		c.must(m.Checkpoint(ctx, m.Mark(ctx), nil))
+		c.must(m.Roll(ctx, catalog.Hot))
+		m.NoteRecord(ctx)
+		c.must(m.Close(ctx))
+		copies, err := o.Nodes.List(ctx, id)
+		c.must(err)
+		copies = slices.DeleteFunc(copies, func(c stream.Copy) bool { return c.Seg.Ordinal == 1 })
+		inv := &inventory{media: map[atoll.MediumID][]stream.Copy{id: copies}}
+		comparer := comparer{w: &Worker{log: slog.New(slog.DiscardHandler), cat: o.Catalog, nodes: o.Nodes}}
+
+		if _, err := comparer.find(ctx, inv); !errors.Is(err, medium.ErrNoManifest) {
+			t.Fatalf("while the medium is live: %v", err)
+		}
+		c.must(medium.Delete(ctx, o.Options(), id))
+		if found, err := comparer.find(ctx, inv); err != nil || len(found) != 0 {
+			t.Fatalf("once it is deleted: %v, %v", found, err)
+		}
+	})
+}
