@@ -52,7 +52,8 @@ comes back.`,
 				}
 				a.Hint("node %d is removed", id)
 				if affected > 0 {
-					a.Hint("delete the listed media, also from the trash, and restore their copies")
+					a.Hint(`once all other nodes are up, run "atoll verify" on the listed media`)
+					a.Hint("delete those that fail, also from the trash, and restore their copies")
 				}
 				return nil
 			})

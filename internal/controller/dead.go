@@ -71,7 +71,7 @@ func fixUnreadable(st *catalog.State, sets []catalog.Copyset) string {
 		}
 		removed = append(removed, own...)
 	}
-	return fmt.Sprintf(`the nodes were removed; "atoll node remove %v --dry-run" lists the media that lost data: delete them, also from the trash, and restore their copies`, slices.Min(removed))
+	return fmt.Sprintf(`the nodes were removed; "atoll node remove %v --dry-run" lists the media that lost data: delete those that fail "atoll verify", also from the trash, and restore their copies`, slices.Min(removed))
 }
 
 // fixShort returns the advice for data that lacks replicas.
