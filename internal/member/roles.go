@@ -16,7 +16,8 @@ func (s *Membership) publishRoles(ctx context.Context) error {
 	defer cancel()
 	for {
 		err := s.session().SetRoles(ctx, s.Roles())
-		if !errors.Is(err, atoll.ErrFenced) || retry.Sleep(ctx, 100*time.Millisecond) != nil {
+		again := errors.Is(err, atoll.ErrFenced) || errors.Is(err, atoll.ErrTimeout) || errors.Is(err, atoll.ErrUnavailable)
+		if !again || retry.Sleep(ctx, 100*time.Millisecond) != nil {
 			return err
 		}
 	}

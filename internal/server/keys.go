@@ -69,10 +69,11 @@ func (s *Server) catchUpKeys(ctx context.Context) error {
 		return err
 	}
 	_, err = s.control.ReloadKeys(ctx, nil)
-	if err = cmp.Or(err, s.keys.Require(e.Needed()...)); err != nil {
-		s.log.Error("the cluster key was rotated meanwhile; restart this server with the new key", "err", err)
+	if missing := s.keys.Require(e.Needed()...); missing != nil {
+		s.log.Error("the cluster key was rotated meanwhile; restart this server with the new key", "err", cmp.Or(err, missing))
+		return nil
 	}
-	return nil
+	return err
 }
 
 // enableEncryption turns encryption on if this server is the last to get the key.
