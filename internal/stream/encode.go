@@ -63,7 +63,7 @@ func (n *Nodes) encoding(e Encoding) (*encoding, error) {
 		return nil, err
 	}
 	for _, id := range w.ids {
-		w.nodes = append(w.nodes, n.conn(id))
+		w.nodes = append(w.nodes, interruptible{n.conn(id)})
 	}
 	w.code, err = n.coder(s.Data, s.Parity)
 	return w, err

@@ -192,11 +192,15 @@ func (n *Nodes) RemoveLocal(id atoll.NodeID) {
 func (n *Nodes) State() *catalog.State { return n.catalog.State() }
 
 // Node returns the node with the given id, in this process or behind its
-// address; ErrUnreachable when the catalog does not know it.
+// address; ErrUnreachable when the catalog does not know it. Its calls end with
+// their context, even if a local disk hangs.
 func (n *Nodes) Node(id atoll.NodeID) (wire.Node, error) {
 	p, err := n.peer(id)
 	if err != nil {
 		return nil, err
+	}
+	if p.local {
+		return interruptible{p.node}, nil
 	}
 	return p.node, nil
 }
@@ -242,13 +246,13 @@ func (n *Nodes) redial(rec catalog.Node) (*peer, error) {
 }
 
 // conn returns a node that a writer can call; one that is not known answers
-// every call with an error.
+// every call with an error. A local node is returned as it is, for wire.Direct.
 func (n *Nodes) conn(id atoll.NodeID) wire.Node {
-	w, err := n.Node(id)
+	p, err := n.peer(id)
 	if err != nil {
 		return noNode{err: err}
 	}
-	return w
+	return p.node
 }
 
 // windowOf returns the window that a node's appends count against. The nodes of another server share its connections,

@@ -165,7 +165,7 @@ func (r *recovery) fenceCopy(ctx context.Context, i int, answers chan<- fenceAns
 			if r.core.bugs.NoFence {
 				a.tail, a.err = r.peek(ctx, node)
 			} else {
-				a.tail, a.err = r.fenceAt(ctx, node)
+				a.tail, a.err = node.Fence(ctx, r.core.seg, r.epoch)
 			}
 		}
 		if ctx.Err() != nil {
@@ -186,18 +186,6 @@ func (r *recovery) fenceCopy(ctx context.Context, i int, answers chan<- fenceAns
 			return
 		}
 	}
-}
-
-func (r *recovery) fenceAt(ctx context.Context, node wire.Node) (wire.Tail, error) {
-	var tail wire.Tail
-	err := unlessHung(ctx, func() (err error) {
-		tail, err = node.Fence(ctx, r.core.seg, r.epoch)
-		return err
-	})
-	if err != nil {
-		return wire.Tail{}, err
-	}
-	return tail, nil
 }
 
 // peek learns a length without fencing: a mistake, for tests of the tests.
@@ -273,5 +261,5 @@ func (r *recovery) seal(ctx context.Context, i int) error {
 	if c.bugs.NoWriteBack {
 		length = min(length, c.lengthOf(i))
 	}
-	return unlessHung(ctx, func() error { return r.peers[i].Seal(ctx, c.seg, r.epoch, length) })
+	return r.peers[i].Seal(ctx, c.seg, r.epoch, length)
 }

@@ -428,7 +428,7 @@ func (n *Nodes) Delete(ctx context.Context, seg atoll.SegmentID, epoch atoll.Epo
 		all.Go(func() {
 			node, err := n.Node(id)
 			if err == nil {
-				err = unlessHung(ctx, func() error { return node.Delete(ctx, seg, epoch) })
+				err = node.Delete(ctx, seg, epoch)
 			}
 			errs[i] = err
 		})
@@ -452,7 +452,7 @@ func (n *Nodes) DeleteCopy(ctx context.Context, id atoll.NodeID, seg atoll.Segme
 	if err != nil {
 		return err
 	}
-	return unlessHung(ctx, func() error { return node.Delete(ctx, seg, epoch) })
+	return node.Delete(ctx, seg, epoch)
 }
 
 // Copy is one copy of a segment as a node lists it.

@@ -136,8 +136,7 @@ func (w *Writer) create(fx effect) {
 	w.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout)
 		defer cancel()
-		create := func() error { return s.nodes[fx.copy].Create(ctx, s.id, w.opts.Epoch, s.size|s.class.bits()) }
-		err := refusal(unlessHung(ctx, create), s.class)
+		err := refusal(interruptible{s.nodes[fx.copy]}.Create(ctx, s.id, w.opts.Epoch, s.size|s.class.bits()), s.class)
 		if err == nil {
 			s.progress[fx.copy].failed.Store(false)
 		}
@@ -160,7 +159,7 @@ func (w *Writer) sealNodes(fx effect) {
 			all.Go(func() {
 				ctx, cancel := untilIdle(ctx, sealTimeout, func() time.Duration { return w.opts.Nodes.silence(s.ids[i]) })
 				defer cancel()
-				errs[i] = unlessHung(ctx, func() error { return node.Seal(ctx, s.id, w.opts.Epoch, fx.at) })
+				errs[i] = interruptible{node}.Seal(ctx, s.id, w.opts.Epoch, fx.at)
 			})
 		}
 		all.Wait()
