@@ -107,6 +107,8 @@ func (b *ballast) extend(piece int64) error {
 	}
 	if err = writeZeros(f, size, size+piece, nil); err == nil {
 		b.size.Add(piece)
+	} else if written, sizeErr := f.Size(); sizeErr == nil { // Another program was faster, but the file keeps what it got.
+		b.size.Store(written &^ (atoll.BlockSize - 1))
 	}
 	return errors.Join(err, f.Close())
 }

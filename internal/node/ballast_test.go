@@ -104,6 +104,19 @@ func TestBallastOutlastsCompactions(t *testing.T) {
 	})
 }
 
+// Another program takes the rest of the space during a refill. The part that was written can be released.
+func TestBallastCountsPartialRefill(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := memDisk(t, 1)
+		n := openNode(t, d)
+		d.Inject(host.Rule{Ops: host.OpWrite, Path: "ballast", After: 1, Err: atoll.ErrNoSpace})
+		wantErr(t, n.ballast.extend(2*fillPiece), atoll.ErrNoSpace)
+		if !n.ballast.release(fillPiece) {
+			t.Error("the ballast keeps the blocks that were written")
+		}
+	})
+}
+
 // others simulates a larger disk, whose additional space other programs have filled.
 type others struct {
 	host.FS
