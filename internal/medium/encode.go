@@ -399,8 +399,9 @@ func recoverUnsealed(ctx context.Context, nodes *stream.Nodes, h catalog.Head, f
 	var logs []catalog.Unsealed
 	var coded []catalog.Sealed
 	for _, u := range h.Unsealed {
-		if u.Lane == catalog.Shards {
-			coded = append(coded, catalog.Sealed{Seg: u.Seg, Lane: u.Lane})
+		// Find cannot tell the lane of an empty segment, but only shards have so many nodes.
+		if u.Lane == catalog.Shards || len(nodes.State().CopysetOf(u.Seg).Nodes) > atoll.MaxCopies {
+			coded = append(coded, catalog.Sealed{Seg: u.Seg, Lane: catalog.Shards})
 		} else {
 			logs = append(logs, u)
 		}

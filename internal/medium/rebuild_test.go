@@ -164,6 +164,34 @@ func TestFindReadsRecordBehindManifests(t *testing.T) {
 	})
 }
 
+// The primary dies after it has created six shards, and before it has written a stripe.
+func TestFoundEmptyShardsOpen(t *testing.T) {
+	inBubble(t, 6, func(t *testing.T, c *mediumtest.Cluster) {
+		ctx, b := t.Context(), writtenBook(t, c, 64)
+		set, err := b.o.Catalog.EnsureCopyset(ctx, c.IDs())
+		must(t, err)
+		seg, err := b.m.RegisterShards(ctx, set.ID, 8)
+		must(t, err)
+		old, _ := b.stored(t)
+		for _, id := range c.IDs() {
+			must(t, c.Node(id).Create(ctx, seg, old.Epoch, 8))
+		}
+		found := b.checkFound(t)
+		b.o.Die()
+		time.Sleep(2 * atoll.LeaseTTL)
+		o := c.Owner("b")
+		found.Head.Rev = old.Rev
+		_, err = o.Catalog.SwapHead(ctx, found.Head)
+		must(t, err)
+		b, err = openBook(o, old.Medium)
+		must(t, err)
+		if got := b.cur.values()[1]; got != 1 {
+			t.Errorf("key 1 has %d, want 1", got)
+		}
+		must(t, errors.Join(b.put(2, 2), b.checkpoint(), b.check()))
+	})
+}
+
 // failingNode is a node whose reads end with the error of fail, if there is one.
 type failingNode struct {
 	wire.Node
