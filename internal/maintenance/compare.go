@@ -96,11 +96,16 @@ func (c *comparer) gathered(st *catalog.State) error {
 	for n := range st.Copies {
 		least = min(least, n)
 	}
-	if up > 0 && len(missing) < least-1 && time.Since(c.began) >= cmp.Or(c.w.cat.State().Overrides.RepairAfter, c.w.opts.RepairFrom) {
+	if up > 0 && len(missing) < least-1 && c.waitedForNodes() {
 		return nil
 	}
 	slices.Sort(missing)
 	return fmt.Errorf("wait for nodes %v: %w", missing, atoll.ErrUnavailable)
+}
+
+// waitedForNodes reports whether a node that has not registered by now counts as lost.
+func (c *comparer) waitedForNodes() bool {
+	return time.Since(c.began) >= cmp.Or(c.w.cat.State().Overrides.RepairAfter, c.w.opts.RepairFrom)
 }
 
 // inventory is what the nodes hold.
@@ -177,7 +182,8 @@ func (c *comparer) findOne(ctx context.Context, id atoll.MediumID, copies []stre
 	case !errors.Is(err, atoll.ErrNotExist):
 		return medium.Found{}, err
 	}
-	deleted := err != nil || rec.State == catalog.MediumDeleting
+	// An unknown medium may have its manifest on nodes that are newer than the backup too.
+	deleted := rec.State == catalog.MediumDeleting || err != nil && c.waitedForNodes()
 	f, err := medium.Find(ctx, c.w.nodes, id, base, copies)
 	if deleted && errors.Is(err, medium.ErrNoManifest) {
 		c.w.log.Warn("nodes hold part of a deleted or unknown medium; leaving it out", "medium", id, "replicas", len(copies), "err", err)

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -27,7 +28,8 @@ func TestLeftoversDoNotBlockReconciliation(t *testing.T) {
 		c.must(err)
 		copies = slices.DeleteFunc(copies, func(c stream.Copy) bool { return c.Seg.Ordinal == 1 })
 		inv := &inventory{media: map[atoll.MediumID][]stream.Copy{id: copies}}
-		comparer := comparer{w: &Worker{log: slog.New(slog.DiscardHandler), cat: o.Catalog, nodes: o.Nodes}}
+		comparer := comparer{w: &Worker{log: slog.New(slog.DiscardHandler), cat: o.Catalog, nodes: o.Nodes}, began: time.Now()}
+		comparer.w.opts.RepairFrom = time.Minute
 
 		if _, err := comparer.find(ctx, inv); !errors.Is(err, medium.ErrNoManifest) {
 			t.Fatalf("while the medium is live: %v", err)
@@ -35,6 +37,14 @@ func TestLeftoversDoNotBlockReconciliation(t *testing.T) {
 		c.must(medium.Delete(ctx, o.Options(), id))
 		if found, err := comparer.find(ctx, inv); err != nil || len(found) != 0 {
 			t.Fatalf("once it is deleted: %v, %v", found, err)
+		}
+		c.must(o.Catalog.RemoveMedium(ctx, id))
+		if _, err := comparer.find(ctx, inv); !errors.Is(err, medium.ErrNoManifest) {
+			t.Fatalf("while it is unknown, and further nodes may register: %v", err)
+		}
+		time.Sleep(time.Minute)
+		if found, err := comparer.find(ctx, inv); err != nil || len(found) != 0 {
+			t.Fatalf("after the wait for nodes: %v, %v", found, err)
 		}
 	})
 }
