@@ -13,9 +13,10 @@ import (
 
 const (
 	// spaceWait bounds how long a write waits for space that is being
-	// reclaimed, and spaceStill how long an admitted one waits for any.
+	// reclaimed, and spaceStill how long an admitted one waits for any. The latter covers
+	// the 2 s until idle segments are sealed, and the 2 s for which a full node is avoided.
 	spaceWait  = 20 * time.Second
-	spaceStill = 2 * time.Second
+	spaceStill = 4500 * time.Millisecond
 	spaceLook  = 100 * time.Millisecond
 	// Bytes per second: what may always be written, and what reclaim is taken to
 	// free before it is known.
@@ -124,21 +125,26 @@ func (v *Volume) pace(ctx context.Context, n int64) error {
 
 // hope tracks how long an admitted write has found no space.
 type hope struct {
-	since time.Time // of the first failure; zero when there was none
+	since  time.Time // of the first failure; zero when there was none
+	coming time.Time // Space was last on its way back at this time, which is not before since.
 }
 
 // more reports whether an append that failed with err should be tried again: while
-// reclaim gets on, and for a moment in any case, as a node that refused is avoided for one.
+// reclaim gets on, and for a moment after that in any case, as a node that refused is avoided for one.
 // That moment is not granted again before a write has succeeded.
 func (h *hope) more(v *Volume, err error) bool {
 	if !errors.Is(err, atoll.ErrNoSpace) {
 		return false
 	}
+	now := time.Now()
 	if h.since.IsZero() {
-		h.since = time.Now()
+		h.since, h.coming = now, now
 	}
-	waited := time.Since(h.since)
-	if waited <= spaceStill && !v.admission.exhausted.Load() || waited <= spaceWait && v.pool.coming(v.ctx, v).covers(1) {
+	if now.Sub(h.since) <= spaceWait && v.pool.coming(v.ctx, v).covers(1) {
+		h.coming = now
+		return true
+	}
+	if now.Sub(h.coming) <= spaceStill && !v.admission.exhausted.Load() {
 		return true
 	}
 	v.admission.exhausted.Store(true)

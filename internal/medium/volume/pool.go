@@ -8,6 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
@@ -43,13 +46,13 @@ func (noRemote) Coming(context.Context) (int64, bool) { return 0, false }
 // all, and one that lacks space has the others reclaim theirs. All methods may be called concurrently.
 type Pool struct {
 	remote      Remote
-	owed        atomic.Int64  // owed counts one copy of the bytes admitted but not yet in the log.
-	kicked      atomic.Int64  // kicked is when kick last woke the volumes with garbage, in Unix nanoseconds.
-	hurried     atomic.Int64  // hurried is when Reclaim last woke all volumes, in Unix nanoseconds.
-	short       atomic.Int64  // short is when writers began to find no space, in nanoseconds.
-	changed     atomic.Bool   // Something was deleted since the sums were made.
-	compactions chan struct{} // This semaphore limits compactions while space is short.
-	reordering  atomic.Bool   // One volume at a time reorders its pages.
+	owed        atomic.Int64        // owed counts one copy of the bytes admitted but not yet in the log.
+	kicked      atomic.Int64        // kicked is when kick last woke the volumes with garbage, in Unix nanoseconds.
+	hurried     atomic.Int64        // hurried is when Reclaim last woke all volumes, in Unix nanoseconds.
+	short       atomic.Int64        // short is when writers began to find no space, in nanoseconds.
+	changed     atomic.Bool         // Something was deleted since the sums were made.
+	compactions *semaphore.Weighted // This semaphore limits compactions while space is short.
+	reordering  atomic.Bool         // One volume at a time reorders its pages.
 
 	// departed and arrived count the bytes whose append to the log has begun and ended. In between, bytes may
 	// count twice: as owed, and as used.
@@ -71,7 +74,7 @@ func NewPool(remote Remote) *Pool {
 	if remote == nil {
 		remote = noRemote{}
 	}
-	p := &Pool{remote: remote, compactions: make(chan struct{}, compactors)}
+	p := &Pool{remote: remote, compactions: semaphore.NewWeighted(compactors)}
 	p.mu.volumes = map[*Volume]Use{}
 	return p
 }
@@ -239,18 +242,22 @@ func (p *Pool) coming(ctx context.Context, v *Volume) prospect {
 	return c
 }
 
-// takeCompaction waits for a compaction slot, so that many half-finished compactions cannot use up the last
-// reserve. After compactionWait it proceeds without a slot.
-func (p *Pool) takeCompaction(ctx context.Context) (done func()) {
-	timer := time.NewTimer(compactionWait)
-	defer timer.Stop()
-	select {
-	case p.compactions <- struct{}{}:
-		return func() { <-p.compactions }
-	case <-timer.C:
-	case <-ctx.Done():
+// takeCompaction waits for a compaction's turn, so that many half-finished compactions cannot use up the last
+// reserve. After compactionWait it proceeds out of turn.
+func (p *Pool) takeCompaction(ctx context.Context, s stock) (done func()) {
+	slots := int64(1)
+	switch {
+	case s.Total > 0 && atoll.ReservesFor(s.Total).Admitted < compactors*s.Segment: // A tiny disk has space for one only.
+		slots = compactors
+	case s.part >= stockHeld/2:
+		return func() {}
 	}
-	return func() {}
+	ctx, cancel := context.WithTimeout(ctx, compactionWait)
+	defer cancel()
+	if p.compactions.Acquire(ctx, slots) != nil {
+		return func() {}
+	}
+	return func() { p.compactions.Release(slots) }
 }
 
 // Reclaimable returns how many bytes, of all copies, the volume can give back by a

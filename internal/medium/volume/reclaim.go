@@ -342,9 +342,7 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 	defer v.reclaim.release(victim.Ordinal)
 	v.reclaim.working.Add(1)
 	defer v.reclaim.working.Add(-1)
-	if s.part < stockHeld/2 {
-		defer v.pool.takeCompaction(ctx)()
-	}
+	defer v.pool.takeCompaction(ctx, s)()
 	moved, err := v.compact(ctx, victim.Ordinal)
 	v.reclaim.delay.freed((victim.Blocks - min(moved, victim.Blocks)).Bytes(), begun)
 	took := time.Since(begun)
