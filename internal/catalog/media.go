@@ -305,7 +305,7 @@ func (c *Catalog) indexed(ctx context.Context, prefix string, after atoll.Medium
 // new Rev. A changed Name moves the name. A medium may go from live to detached,
 // which frees its name, and from there to deleting, when nothing pins it any
 // more; never back. A clone may lose its parent and ancestors, when it needs
-// nothing of them, which removes its pin. ErrConflict if the record was changed
+// nothing of them. That removes its pin, as deleting does. ErrConflict if the record was changed
 // since, ErrExist if the new name is taken, ErrBusy while a medium that is to be
 // deleted is pinned, ErrInvalid for a changed kind or a bad value.
 func (c *Catalog) UpdateMedium(ctx context.Context, m Medium) (Medium, error) {
@@ -343,7 +343,7 @@ func (c *Catalog) UpdateMedium(ctx context.Context, m Medium) (Medium, error) {
 		}
 		t.Then = append(t.Then, ops...)
 	}
-	if old.Parent != nil && m.Parent == nil {
+	if old.Parent != nil && (m.Parent == nil || m.State == MediumDeleting) {
 		t.Then = append(t.Then, Op{Key: clonePinKey(*old.Parent, m.ID), Delete: true})
 	}
 	switch {
@@ -397,7 +397,7 @@ func checkChange(old, m Medium) error {
 }
 
 // RemoveMedium is the last step of a deletion: it removes record and head, and
-// a clone's pin of its parent.
+// a clone's pin of its parent, which an older release keeps until then.
 // Its segments are gone from every node by then. One that is not there is no
 // error; ErrInvalid unless the medium is in state MediumDeleting.
 func (c *Catalog) RemoveMedium(ctx context.Context, id atoll.MediumID) error {

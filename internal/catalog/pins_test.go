@@ -98,10 +98,10 @@ func catPins(t *testing.T, p pair) {
 		c.State = st
 		c = must(p.a.UpdateMedium(p.ctx, c))(t)
 	}
+	must(p.a.UpdateMedium(p.ctx, m))(t) // The clone's record may wait for a dead node, which waits for the parent.
 	if err := p.a.RemoveMedium(p.ctx, c.ID); err != nil {
 		t.Fatal(err)
 	}
-	must(p.a.UpdateMedium(p.ctx, m))(t)
 	if err := p.a.RemoveMedium(p.ctx, m.ID); err != nil {
 		t.Fatal(err)
 	}

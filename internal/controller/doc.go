@@ -23,7 +23,7 @@
 //   - D3: A medium that its user deleted is "detached" while clones or readers
 //     pin versions of it. Only live media get pins, so when the last one is gone
 //     none comes back, and the medium goes on to "deleting". A clone's pin goes
-//     with its record: of a chain of clones the youngest goes first.
+//     in that step, so that its parent does not wait for a node under D2.
 //
 //   - D4: A member of a copyset is replaced when its node is down for longer than
 //     RepairAfter, not counting time in which no server ran; at once when it is
