@@ -54,12 +54,9 @@ short() {
 # for leases and restarts, so more run than there are cores. The longest come first, so that none is
 # left to run alone.
 all() {
-  [ ${#packages[@]} -gt 0 ] || packages=(./e2e/... ./internal/sim ./internal/server ./...)
+  [ ${#packages[@]} -gt 0 ] || packages=(./e2e/... ./internal/server ./...)
   run "-timeout $1" -p "$2" -parallel 4 "${packages[@]}"
 }
-
-# known_bugs runs the simulation with known protocol bugs switched on; it must find each.
-known_bugs() { run '-timeout 40m -tags atollbugs' -run TestKnownBugs ./internal/sim; }
 
 # in_lanes reads lines of a package and its tests, and runs the given number of lines at a time. It uses no
 # cached result, since "go test" does not see that the program under test has changed.
@@ -76,7 +73,6 @@ in_lanes() {
 
 # extended runs the other packages beside e2e, which takes longest; the guests come first, while e2e runs
 # its serial tests. The tests with hosts in namespaces then have the machine to themselves.
-# The simulation's clock is virtual, so it gets what they leave idle.
 extended() {
   local first='^./e2e(/guest)?$' alone='^./e2e/(chaos|rig)$' list=$work/extended
   "$work/runtests" extended | awk -v only=" ${packages[*]} " 'only == "  " || index(only, " " $1 " ")' >"$list"
@@ -88,9 +84,7 @@ extended() {
     awk -v first="$first" '$1 ~ first' "$list"
     awk -v first="$first" -v alone="$alone" '$1 !~ first && $1 !~ alone' "$list" | sort -r
   } | in_lanes 3
-  if [ ${#packages[@]} -eq 0 ]; then go="chrt --idle 0 $go" known_bugs & fi
   awk -v alone="$alone" '$1 ~ alone' "$list" | in_lanes 1
-  wait
 }
 
 {
@@ -99,7 +93,7 @@ extended() {
   race) CGO_ENABLED=1 short -race ;;
   standard | all) ATOLL_TIER=standard all 40m 3 ;;
   extended) ATOLL_TIER=extended extended ;;
-  long) ATOLL_LONG=1 all 3h 2 && known_bugs ;;
+  long) ATOLL_LONG=1 all 3h 2 ;;
   *)
     echo "usage: $0 [short|standard|extended|long|race] [PACKAGE...]" >&2
     exit 2

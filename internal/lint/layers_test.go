@@ -71,7 +71,6 @@ var layers = map[string]int{
 	"internal/api/atollv1/atollv1connect": 2,
 
 	"internal/gateway/curve": 9,
-	"internal/sim":           8,
 
 	"internal/gateway/fuse":  9,
 	"internal/gateway/resp":  9,

@@ -35,6 +35,7 @@ func (s *Server) readKeys(ctx, _ context.Context) error {
 		return err
 	}
 	s.keys = crypt.NewKeyring(keys...)
+	s.keys.Observe = s.opts.Machine.ObserveCipher
 	return nil
 }
 

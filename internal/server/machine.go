@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"os"
 
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/host"
@@ -20,7 +21,8 @@ type Machine struct {
 	Hostname  string
 	PID       int
 
-	CheckpointBytes int64 // A medium takes a checkpoint after this much log.
+	CheckpointBytes int64          // A medium takes a checkpoint after this much log.
+	ObserveCipher   crypt.Observer // ObserveCipher sees all that media encrypt.
 }
 
 func (m Machine) withDefaults() Machine {

@@ -66,12 +66,12 @@ func (l *Ledger) Keyring(names ...string) *crypt.Keyring {
 		keys = append(keys, Key(name))
 	}
 	ring := crypt.NewKeyring(keys...)
-	ring.Observe = l.observe
+	ring.Observe = l.Observe
 	return ring
 }
 
-// observe looks at the start of each block's key stream, which AES makes of key and counter alone.
-func (l *Ledger) observe(plaintext, ciphertext []byte) {
+// Observe looks at the start of each block's key stream, which AES makes of key and counter alone.
+func (l *Ledger) Observe(plaintext, ciphertext []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.seen == nil {

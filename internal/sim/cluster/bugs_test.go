@@ -26,6 +26,15 @@ var knownBugs = []struct {
 		{"internal/service/backend.go", "o := g.open[r.ID]; o != nil {", "o := g.open[r.ID]; o != nil && b.volumes.IsPrimary(r.ID) {"},
 	}},
 	{"absent-replica", []patch{{"internal/stream/core_recover.go", "&& r.tentative ||", "&& r.tentative && !BUG ||"}}},
+	{"early-answer", []patch{{"internal/stream/core_writer.go", "!(c.cfg.bugs.AckBeforeDurable &&", "!(BUG &&"}}},
+	{"no-flush", []patch{{"internal/node/commit.go", "r.base.Bytes(), !r.loose)", "r.base.Bytes(), !r.loose && !BUG)"}}},
+	{"no-fence", []patch{
+		{"internal/node/tail.go", "case request < l.fence:", "case request < l.fence && !BUG:"},
+		{"internal/node/tail.go", "case l.sealed:", "case l.sealed && !BUG:"},
+	}},
+	{"shortest-replica", []patch{{"internal/stream/core_recover.go", "if r.bugs.Shortest {", "if BUG {"}}},
+	{"silent-replica", []patch{{"internal/stream/core_recover.go", "|| r.bugs.DropSilent {", "|| BUG {"}}},
+	{"reused-key-stream", []patch{{"internal/crypt/cipher.go", "(c [aes.BlockSize]byte) {", "(c [aes.BlockSize]byte) { if BUG { s.Salt, s.Ordinal = 0, 0 }"}}},
 	{"full-head", []patch{
 		{"internal/medium/head.go", "if lane == catalog.Shards && len(h.Sealed)", "if (BUG || lane == catalog.Shards) && len(h.Sealed)"},
 		{"internal/medium/outage.go", "if len(h.Dropped) < 2*manifestAfter {", "if BUG || len(h.Dropped) < 2*manifestAfter {"},

@@ -14,14 +14,23 @@ import (
 	"github.com/atollstore/atoll/internal/host/hosttest"
 )
 
+var (
+	firstEpisode  = (*world).storm
+	laterEpisodes = []func(*world){ // Those that stand twice are drawn twice as often.
+		(*world).storm, (*world).storm, (*world).failover, (*world).failover, (*world).loseDisk, (*world).loseDisk,
+		(*world).replaceDisk, (*world).loseCatalog, (*world).rot, (*world).rotAnywhere, (*world).crashOnFullDisks,
+		(*world).outliveLease, (*world).startEncrypting,
+	}
+)
+
 // run starts a cluster and takes it through a few episodes, each from health to health.
 func (w *world) run() {
 	w.drawPlan()
 	w.startCluster()
 	w.addRemote()
-	w.episode(w.storm)
+	w.episode(firstEpisode)
 	for range 1 + w.rng.IntN(2) {
-		w.episode(pick(w, w.storm, w.storm, w.failover, w.failover, w.loseDisk, w.loseDisk, w.replaceDisk, w.loseCatalog, w.rot, w.crashOnFullDisks))
+		w.episode(pick(w, laterEpisodes...))
 	}
 	w.checkSpaceReturns()
 	concurrently(w.machines, func(m *machine) {
@@ -30,7 +39,7 @@ func (w *world) run() {
 	})
 }
 
-func (w *world) episode(trouble func()) {
+func (w *world) episode(trouble func(*world)) {
 	for len(w.media) < 2 {
 		w.within(requestLimit, "create a medium", func() error { return errorOf(w.createMedium()) })
 	}
@@ -39,7 +48,7 @@ func (w *world) episode(trouble func()) {
 		m.startClients()
 	}
 	time.Sleep(w.between(time.Millisecond, 10*time.Second))
-	trouble()
+	trouble(w)
 	w.logf("the faults have ended")
 	w.within(w.plan.recovery, "all servers start", w.allServe)
 	for _, step := range slices.Backward(w.undo) {
@@ -83,34 +92,19 @@ func (w *world) describeMedia(ctx context.Context) {
 	}
 }
 
-// takeoverLimit is how long clients of other servers may wait after one has failed.
-const takeoverLimit = 15 * time.Second
-
-// failover takes one machine away. A medium whose replicas are on different hosts must go on without it.
-func (w *world) failover() {
-	w.logf("episode: failover")
-	victim := pick(w, w.machines...)
-	others := filter(w.gateways(), func(m *machine) bool { return m != victim })
-	if len(others) == 0 {
-		return
+// startEncrypting gives a cluster its first key, and has its media encrypted during a storm.
+func (w *world) startEncrypting() {
+	if len(w.keys) == 0 {
+		w.logf("episode: first key")
+		w.addKey()
+		for _, m := range w.machines {
+			m.flags = append(m.flags, "--key-file", keyFile)
+			m.keepDown(m.terminate, time.Second)
+			w.within(w.plan.recovery, "a start with a key", w.allServe)
+		}
+		w.plan.actions = append(w.plan.actions, slices.Repeat([]action{{"encrypt", encrypt}}, len(w.plan.actions))...)
 	}
-	redundant := filter(w.media, func(m *medium) bool {
-		v := m.describe()
-		return v.Replicas > 1 && int(v.Replicas) <= w.hosts() && strings.HasPrefix(v.Redundancy, "replicas") && v.Parent == ""
-	})
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	if m := pick(w, w.media...); slices.Contains(w.gateways(), victim) && !w.oneIn(4) { // A new primary has the most to do.
-		_, _ = call(w, w.api().Volumes.MoveVolume, &atollv1.MoveVolumeRequest{Name: m.name, To: victim.name})
-	}
-	victim.awaitWork()
-	wg.Go(func() { w.inject(pick(w, outages...), victim, 2*takeoverLimit) })
-	concurrently(redundant, func(m *medium) {
-		w.within(takeoverLimit, "a write to "+m.name+" without "+victim.name, func() error {
-			return m.connect(pick(w, others...), m.name, m.writeSome)
-		})
-		w.covered("takeover")
-	})
+	w.storm()
 }
 
 // crashOnFullDisks kills idle servers while another program keeps disks full. Every medium must still read.
@@ -171,6 +165,22 @@ func (w *world) rot() {
 		m.checkContents()
 	}
 	w.forget(m)
+}
+
+// rotAnywhere damages one disk under its clients, and may kill its server. Media with redundancy lose nothing.
+func (w *world) rotAnywhere() {
+	w.logf("episode: rot anywhere")
+	if len(filter(w.media, func(m *medium) bool { return m.tolerates() < 1 })) > 0 {
+		return
+	}
+	d := pick(w, w.disks()...)
+	for range 1 + w.rng.IntN(5) {
+		d.damageAnywhere()
+	}
+	if w.hosts() > 1 && w.oneIn(2) { // After a crash, a segment needs one replica that has neither crashed nor rotted.
+		d.machine.keepDown(d.machine.kill, w.between(time.Millisecond, 10*time.Second))
+	}
+	w.covered("rot anywhere")
 }
 
 // loseDisk destroys a disk, perhaps while another drains. Only media that report one replica may lose anything.

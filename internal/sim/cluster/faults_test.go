@@ -35,6 +35,7 @@ var faults = append([]fault{
 	{"firewalls", everywhere(firewall)},
 	{"etcd unreachable", loseEtcd},
 	{"no quorum", everywhere(loseEtcd)},
+	{"lease revoked", revokeLease},
 	{"etcd lossy", func(m *machine, length time.Duration) { hold(&m.etcdLossy, length) }},
 	{"disk stall", oneDisk((*disk).occupy)},
 	{"slow disk", oneDisk(func(d *disk, length time.Duration) { hold(&d.slow, length) })},

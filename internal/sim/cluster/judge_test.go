@@ -49,8 +49,19 @@ func (w *world) checkRecovery() {
 			}
 		}
 		w.within(w.plan.recovery, m.name+" has the replicas that it reports", func() error { return m.checkReplicas(values) })
+		if w.oneIn(4) {
+			w.within(statusLag, "verify "+m.name, func() error { return verify(w, m) })
+		}
 	})
 	w.within(w.plan.recovery, "the cluster stays healthy", w.healthy)
+	w.must("key streams", w.keyStreams.Err())
+	if w.compareReplicas() != nil && w.plan.scrubs {
+		w.within(w.plan.recovery, "the scrub repairs all damage", func() error {
+			time.Sleep(time.Minute / 2)
+			return w.compareReplicas()
+		})
+		w.covered("scrub")
+	}
 }
 
 // alignClones follows the advice of status for clones that ask for more redundancy than their shared data has.
@@ -118,6 +129,9 @@ func (m *medium) tolerates() (n int32) {
 	m.w.within(statusLag, "ask for the health of "+m.name, func() error {
 		health, err := ask(m.w, m.w.api().Insight.GetMediumHealth, &atollv1.GetMediumHealthRequest{Name: m.name})
 		n = health.GetTolerates()
+		if health.GetHealth() == "healthy" && health.Tolerates == nil { // It holds no data.
+			n = atoll.MaxCopies
+		}
 		return err
 	})
 	return min(n, m.describe().Replicas-1)

@@ -7,8 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -42,7 +40,9 @@ type machine struct {
 	process *process // process is nil while none runs.
 
 	// These count the faults that are in force.
-	down, firewall, etcdCut, etcdLossy int
+	down, firewall, etcdCut, etcdLossy, clockStopped int
+
+	lease kv.LeaseID // The server has renewed this one last.
 
 	synced, committed trigger // They count syncs of disks and changes of media in etcd.
 }
@@ -84,8 +84,8 @@ func (m *machine) boot() {
 	cfg, err := server.LoadConfig(flags, []string{"ATOLL_CONFIG=/dev/null"})
 	w.must("load settings", err)
 	go p.run(ctx, cfg, server.Options{Log: p.logger(), Version: "simulated", Machine: server.Machine{
-		Net: p, NewPoller: p.newPoller, Disks: mounts{p}, Store: watchedStore{w.etcd.Client(p.name), m}, Hostname: m.name, PID: pid,
-		CheckpointBytes: w.plan.checkpointBytes,
+		Net: p, NewPoller: p.newPoller, Disks: mounts{p}, Store: &watchedStore{KV: w.etcd.Client(p.name), machine: m}, Hostname: m.name, PID: pid,
+		CheckpointBytes: w.plan.checkpointBytes, ObserveCipher: w.keyStreams.Observe,
 	}})
 }
 
@@ -176,42 +176,6 @@ func (m *machine) cutPower() {
 	for _, d := range m.disks {
 		d.load(d.files.Crash(m.w.rng, pick(m.w, hosttest.LoseUnsynced, hosttest.Random)))
 	}
-}
-
-// cutEtcd changes the number of faults that keep the machine from etcd.
-func (m *machine) cutEtcd(delta int) {
-	m.etcdCut += delta
-	if m.process != nil {
-		m.w.etcd.Cut(m.process.name, m.etcdCut > 0)
-	}
-}
-
-func (w *world) newEtcd() *kv.Memory {
-	lossy := func(client string) bool { return w.live[client] != nil && w.live[client].machine.etcdLossy > 0 }
-	delay := func(client string) time.Duration {
-		if lossy(client) {
-			return w.between(time.Millisecond, time.Second)
-		}
-		return w.between(w.plan.etcdDelay/4, w.plan.etcdDelay)
-	}
-	return kv.NewMemory(kv.MemoryOptions{Delay: delay, WatchLag: delay, Fault: func(client, _ string) kv.Fault {
-		if lossy(client) && w.oneIn(4) {
-			return pick(w, kv.LoseAsk, kv.LoseReply)
-		}
-		return kv.Healthy
-	}})
-}
-
-type watchedStore struct {
-	kv.KV
-	machine *machine
-}
-
-func (s watchedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
-	if slices.ContainsFunc(t.Then, func(op kv.Op) bool { return strings.Contains(op.Key, "/head") }) {
-		defer s.machine.committed.count()
-	}
-	return s.KV.Txn(ctx, t)
 }
 
 // trigger lets faults strike in the middle of a server's work, which takes little of its time.

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -15,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
@@ -44,6 +47,7 @@ var actions = []action{
 	{"copy", copyAndRestore},
 	{"verify", verify},
 	{"attach", attach},
+	{"split", splitCopyset},
 }
 
 // maxMedia bounds the cost of a run.
@@ -252,6 +256,29 @@ func rotateKey(w *world, _ *medium) error {
 	}
 	w.addKey()
 	return errorOf(call(w, w.api().Keys.RotateKey, &atollv1.RotateKeyRequest{}))
+}
+
+func encrypt(w *world, m *medium) error {
+	task, err := call(w, w.api().Keys.EncryptVolume, &atollv1.EncryptVolumeRequest{Name: m.name})
+	if err != nil {
+		return err
+	}
+	return w.awaitTasks(&atollv1.RemoteTasks{Tasks: []*atollv1.Task{task}}, nil)
+}
+
+// splitCopyset halves a copyset, as the leader does with larger ones than a run has.
+func splitCopyset(w *world, _ *medium) error {
+	c, err := catalog.OpenWith(w.ctx, w.etcd.Client("operator"), catalog.Options{Log: slog.New(slog.DiscardHandler)})
+	w.must("open the catalog", err)
+	defer c.Close()
+	sets := c.State().Copysets
+	if len(sets) == 0 {
+		return errSkipped
+	}
+	set := sets[pick(w, slices.Sorted(maps.Keys(sets))...)]
+	_, half, err := c.SplitCopyset(w.ctx, set)
+	w.logf("operator: copyset %v is split into %v: %v", set.ID, half.ID, err)
+	return err
 }
 
 func move(w *world, m *medium) error {

@@ -21,6 +21,7 @@ type plan struct {
 	longestFault time.Duration
 	// recovery is how long a cluster without faults may need to become healthy, or to free space.
 	recovery time.Duration
+	scrubs   bool // A scrub is due within that time.
 
 	etcdDelay       time.Duration
 	checkpointBytes int64
@@ -45,7 +46,7 @@ func (w *world) drawPlan() {
 func (w *world) drawSettings() (flags []string) {
 	w.plan.recovery = 20 * time.Minute
 	if !w.oneIn(4) {
-		w.plan.recovery = 8 * time.Minute
+		w.plan.recovery, w.plan.scrubs = 8*time.Minute, true
 		flags = []string{"--repair-after", "30s", "--evict-after", "20s", "--scrub-every", "2m", "--spare", pick(w, "0", "1")}
 	}
 	if w.oneIn(3) {

@@ -14,6 +14,7 @@ import (
 	"time"
 	_ "unsafe" // The directive go:linkname needs it.
 
+	"github.com/atollstore/atoll/internal/crypt/crypttest"
 	"github.com/atollstore/atoll/internal/host/hosttest"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -38,7 +39,8 @@ type world struct {
 
 	media             []*medium
 	s3Key, s3Secret   string
-	keys              []string  // These are the names of the cluster keys, the newest first.
+	keys              []string // These are the names of the cluster keys, the newest first.
+	keyStreams        crypttest.Ledger
 	lastChange        time.Time // A fault or an operator's action began or ended then.
 	lastID, lastEvent int64
 	past              []string // past lists what has been covered.
