@@ -104,6 +104,7 @@ func (o *owner) write(ctx context.Context, always bool, step func(catalog.Head) 
 		if want = o.as(want); !always && sameHead(old, want) {
 			return nil
 		}
+		assertHeadStep(old, want)
 		got, err := o.catalog.SwapHead(ctx, want, added(old, want)...)
 		if err == nil {
 			o.put(got)

@@ -1,8 +1,7 @@
 package stream
 
-// Bugs are known mistakes in protocols like this one. Tests switch them on, one
-// at a time, to show that they would be found; the switch exists in builds with
-// the tag atollbugs only, and without it the checks compile to nothing.
+// Bugs are known mistakes in protocols like this one. Tests of the cores switch them
+// on, one at a time, to show that they would be found. The product never does.
 type Bugs struct {
 	// AckBeforeDurable acknowledges a batch as soon as one copy has it.
 	AckBeforeDurable bool

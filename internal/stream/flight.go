@@ -18,6 +18,7 @@ type flight struct {
 	batch   uint64
 	seg     *writerSeg
 	vec     *host.Vec
+	end     atoll.BlockNo
 	pending int           // copies that have not answered
 	queued  time.Duration // of its oldest entry
 	sent    time.Duration
@@ -44,6 +45,9 @@ func (w *Writer) send(fx effect) {
 	f := w.flight()
 	f.seg, f.batch, f.sent = s, fx.batch, w.now()
 	f.vec = w.encode(s, fx)
+	f.end = fx.at + atoll.BlockNo(f.vec.Size()/atoll.BlockSize)
+	w.assertSend(s, fx.at, f.end)
+	w.lastUsed = s.id.Ordinal
 	f.queued = w.ring[fx.first%maxEntries].queued
 	f.pending = len(s.nodes)
 	if m := w.opts.Metrics; m != nil {
@@ -111,6 +115,7 @@ func (w *Writer) answer(a *wire.Append, ev event) {
 		observe(m.wire, max(ev.now-f.sent-a.Queued-a.Commit, 0))
 	}
 	if a.Err == nil {
+		f.seg.reached.durable[copy] = max(f.seg.reached.durable[copy], f.end)
 		now := ev.now + w.core.share.offset
 		f.seg.progress[copy].completed(now)
 		f.seg.windows[copy].Answered(now, f.vec.Size()/atoll.BlockSize, ev.now-f.sent)
@@ -179,7 +184,9 @@ func (w *Writer) Tail() (Tail, bool) {
 func (w *Writer) advance(fx effect) {
 	last := w.ring[(fx.first+uint64(fx.n)-1)%maxEntries]
 	end := last.first + atoll.BlockNo(last.blocks) // entries follow one another
+	w.assertAck(last)
 	w.done.Lock()
+	atoll.Assert(last.seq >= w.done.tail.Seq, "W4: a sequence number is given out again")
 	w.done.tail = Tail{last.seg.Ordinal, end, last.seq + uint64(len(last.recs))}
 	w.done.Unlock()
 }

@@ -68,10 +68,11 @@ func (n *Nodes) recoverSegment(ctx context.Context, u catalog.Unsealed, epoch at
 		return sealed, err
 	}
 	r := &recovery{Nodes: n, epoch: epoch, peers: make([]wire.Node, len(members))}
-	r.core = recoverCore{seg: u.Seg, nodes: members, bugs: activeBugs(), forced: force, tentative: u.Tentative}
+	r.core = recoverCore{seg: u.Seg, nodes: members, forced: force, tentative: u.Tentative}
 	if err := r.fence(ctx); err != nil {
 		return sealed, err
 	}
+	r.core.assertLength()
 	if r.core.length > 0 {
 		if err := r.complete(ctx); err != nil {
 			return sealed, err
@@ -80,6 +81,7 @@ func (n *Nodes) recoverSegment(ctx context.Context, u catalog.Unsealed, epoch at
 		if sealed.Unverified, err = r.core.conclude(); err != nil {
 			return sealed, err
 		}
+		r.core.assertListed(sealed.Unverified)
 	}
 	if force {
 		n.log.WarnContext(ctx, "segment recovery forced by an operator", "seg", u.Seg, "epoch", epoch, "len", sealed.Length, "unverified", sealed.Unverified)
@@ -162,11 +164,7 @@ func (r *recovery) fenceCopy(ctx context.Context, i int, answers chan<- fenceAns
 		node, err := r.Node(r.core.nodes[i])
 		if a.err = err; err == nil {
 			r.peers[i] = node
-			if r.core.bugs.NoFence {
-				a.tail, a.err = r.peek(ctx, node)
-			} else {
-				a.tail, a.err = node.Fence(ctx, r.core.seg, r.epoch)
-			}
+			a.tail, a.err = node.Fence(ctx, r.core.seg, r.epoch)
 		}
 		if ctx.Err() != nil {
 			return
@@ -188,22 +186,6 @@ func (r *recovery) fenceCopy(ctx context.Context, i int, answers chan<- fenceAns
 	}
 }
 
-// peek learns a length without fencing: a mistake, for tests of the tests.
-func (r *recovery) peek(ctx context.Context, node wire.Node) (wire.Tail, error) {
-	before := r.core.seg
-	before.Copyset--
-	list, err := node.List(ctx, before, 2)
-	if err != nil {
-		return wire.Tail{}, err
-	}
-	for _, s := range list {
-		if s.Seg == r.core.seg {
-			return wire.Tail{Grade: wire.Clean, Length: s.Length, Sealed: s.Sealed, Epoch: s.Epoch}, nil
-		}
-	}
-	return wire.Tail{Grade: wire.Absent}, nil
-}
-
 // complete brings the copies with evidence to the length and seals them, side by
 // side. Which of them succeeded, the core keeps.
 func (r *recovery) complete(ctx context.Context) error {
@@ -219,7 +201,7 @@ func (r *recovery) complete(ctx context.Context) error {
 			defer cancel()
 			extendErrs[k] = r.extend(ctx, i)
 			if extendErrs[k] == nil {
-				sealErrs[k] = r.seal(ctx, i)
+				sealErrs[k] = r.peers[i].Seal(ctx, r.core.seg, r.epoch, r.core.length)
 			}
 		})
 	}
@@ -253,13 +235,4 @@ func (r *recovery) extend(ctx context.Context, i int) error {
 		}
 	}
 	return r.copyBatches(ctx, c.seg, r.epoch, r.peers[c.source], node, c.lengthOf(i), c.length)
-}
-
-func (r *recovery) seal(ctx context.Context, i int) error {
-	c := &r.core
-	length := c.length
-	if c.bugs.NoWriteBack {
-		length = min(length, c.lengthOf(i))
-	}
-	return r.peers[i].Seal(ctx, c.seg, r.epoch, length)
 }

@@ -152,6 +152,7 @@ type writerSeg struct {
 	nodes []wire.Node
 	sum   uint32 // of the last batch header
 
+	reached  segmentProgress
 	cipher   crypt.Segment
 	progress []*progress
 	windows  []*qos.Window
@@ -201,7 +202,7 @@ func OpenWriter(o WriterOptions) (*Writer, error) {
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.core = newWriterCore(coreConfig{
 		nodes: writerView{w}, idle: max(o.Idle, 0), hard: 250 * time.Millisecond, silent: time.Second,
-		segment: atoll.BlockNo(o.Policy.Segment), retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 32, bugs: activeBugs(),
+		segment: atoll.BlockNo(o.Policy.Segment), retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 32,
 	})
 	w.core.share = newFairShare(w)
 	w.wg.Go(w.runCatalog)
@@ -650,7 +651,6 @@ func (w *Writer) end() {
 func (w *Writer) do(fx effect) {
 	switch fx.kind {
 	case fxSend:
-		w.lastUsed = w.seg(fx.seg).id.Ordinal
 		w.send(fx)
 	case fxAck:
 		w.stall = stallClock{since: w.core.now}
@@ -672,8 +672,12 @@ func (w *Writer) do(fx effect) {
 	case fxCreate:
 		w.create(fx)
 	case fxSealNodes:
+		w.assertSeal(fx)
 		w.sealNodes(fx)
-	case fxRegister, fxConfirm, fxRecord, fxAbandon:
+	case fxRecord, fxAbandon:
+		w.assertSeal(fx)
+		w.report(fx)
+	case fxRegister, fxConfirm:
 		w.report(fx)
 	case fxRolled:
 		for _, c := range w.waiters {
