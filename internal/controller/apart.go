@@ -23,11 +23,22 @@ func (r *repairer) apart() {
 		if !active || len(set.Moves) > 0 || p.legal(members) || !set.Retired && slices.Contains(r.sizes, len(members)) {
 			continue
 		}
-		hasSpace := func(n catalog.Node) bool { return takes(n) && r.fits(set, n) }
-		if old, is := r.misplaced(set, hasSpace); is && len(r.out.Start) < movesPerPlan {
+		usable := func(n catalog.Node) bool { return takes(n) && r.fits(set, n) && reachedByAll(r.st, n) }
+		if old, is := r.misplaced(set, usable); is && len(r.out.Start) < movesPerPlan {
 			r.start(want{set, old, catalog.MoveApart, len(set.Nodes)})
 		}
 	}
+}
+
+// reachedByAll reports whether no server has a broken link to a node. A primary that has would answer each move
+// to that node with a new copyset, as close together as the last.
+func reachedByAll(st *catalog.State, n catalog.Node) bool {
+	for _, p := range st.Processes {
+		if !p.Reaches(n.Addr) {
+			return false
+		}
+	}
+	return true
 }
 
 // misplaced returns the member of a set that is nearest to the others, and whether some
@@ -104,7 +115,7 @@ func (h *judge) spread(p *placer) {
 		}
 	}
 	if near > 0 {
-		h.add(degraded, "replicas-not-spread", `they are moved apart automatically while all nodes are up and have free space; "atoll node ls" shows the progress`,
+		h.add(degraded, "replicas-not-spread", `they are moved apart automatically while all nodes are reachable and have free space; "atoll node ls" shows the progress`,
 			"some data has replicas on one host or rack that belong on different ones")
 	}
 }

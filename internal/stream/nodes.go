@@ -101,6 +101,8 @@ type suspicion struct {
 	refused bool // The node has refused a request during this suspicion.
 	stalled bool // The node has stalled while process ran it.
 	process atoll.UUID
+
+	unreachable bool // The probes found the link broken too, so the suspicion ends when it is restored.
 }
 
 // NewNodes returns the view of a process. Close ends it.
@@ -311,6 +313,7 @@ func (n *Nodes) Suspect(id atoll.NodeID, err error) {
 	if !isDelay(err) {
 		n.progressOf(id).setFailed(stalled || refused)
 	}
+	unreachable := !n.reaches(rec)
 	n.mu.Lock()
 	s := n.mu.suspects[id]
 	if s == nil {
@@ -326,6 +329,7 @@ func (n *Nodes) Suspect(id atoll.NodeID, err error) {
 		s.class, s.refused = Ordinary, false
 	}
 	s.refused, s.stalled, s.process = s.refused || refused, stalled, rec.Process
+	s.unreachable = unreachable
 	s.full, s.class = isNoSpace(err), max(s.class, refusedClass(err))
 	switch {
 	case same && now.Before(s.until): // several writers saw the same
@@ -354,10 +358,13 @@ func (n *Nodes) Suspect(id atoll.NodeID, err error) {
 // doubt tells whether a node is under suspicion, and whether for lack of space for
 // a class.
 func (n *Nodes) doubt(id atoll.NodeID, now time.Time, class Class) (suspect, full bool) {
+	var s suspicion
 	n.mu.RLock()
-	defer n.mu.RUnlock()
-	s := n.mu.suspects[id]
-	if s == nil || !now.Before(s.until) {
+	if held := n.mu.suspects[id]; held != nil {
+		s = *held
+	}
+	n.mu.RUnlock()
+	if !now.Before(s.until) || s.unreachable && n.reaches(n.State().Nodes[id]) {
 		return false, false
 	}
 	return !s.full, s.full && s.class >= class

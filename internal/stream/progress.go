@@ -129,12 +129,16 @@ func (n *Nodes) siblings(a, b atoll.NodeID) bool {
 // givesWayFor reports whether this server's probes do not reach a node, and it is handing its media to a better
 // connected server. A wait for that node would turn the handover into a crash.
 func (n *Nodes) givesWayFor(rec catalog.Node) bool {
+	return !n.reaches(rec) && n.State().Links().Outranked(n.self())
+}
+
+// reaches reports whether this server's probes reach a node. Without probes they do.
+func (n *Nodes) reaches(rec catalog.Node) bool {
 	if n.self == nil {
-		return false
+		return true
 	}
-	st := n.State()
-	self := st.Processes[n.self()]
-	return !self.Reaches(rec.Addr) && st.Links().Outranked(self.ID)
+	self := n.State().Processes[n.self()]
+	return self.Reaches(rec.Addr)
 }
 
 // WriteTimeout returns how long a write may go without progress. It allows for the wait for a stalled node.

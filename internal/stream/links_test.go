@@ -1,0 +1,42 @@
+package stream
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// After a long outage of a link, new segments get all their replicas as soon as the probes pass again.
+func TestRestoredLinkEndsSuspicion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, self := newFakeCluster(t, 3), atoll.UUID{1}
+		c.view.self = func() atoll.UUID { return self }
+		setUnreachable := func(addresses ...string) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.change(func(st *catalog.State) {
+				rec := st.Nodes[3]
+				rec.Addr = "host3:7401"
+				st.Nodes[3], st.Processes = rec, map[atoll.UUID]catalog.Process{self: {ID: self, Unreachable: addresses}}
+			})
+		}
+		wantReplicas := func(when string, want int) {
+			if set, err := c.view.Pick(t.Context(), catalog.Policy{Replicas: 3}, nil); len(set.Nodes) != want {
+				t.Errorf("%s: nodes %v, %v; want %d", when, set.Nodes, err, want)
+			}
+		}
+		setUnreachable("host3:7401")
+		for range 100 {
+			time.Sleep(time.Second)
+			c.view.Suspect(3, atoll.ErrUnreachable)
+		}
+		wantReplicas("while the link is broken", 2)
+		setUnreachable()
+		wantReplicas("once it is restored", 3)
+		c.view.Suspect(3, atoll.ErrIO)
+		wantReplicas("after another kind of failure", 2)
+	})
+}
