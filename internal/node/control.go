@@ -530,7 +530,7 @@ func (n *Node) freeFile(s *seg, st state, missing bool) error {
 		return nil
 	}
 	n.full.Store(false)
-	if err := n.slots.recycle(s.id, st); err != nil {
+	if err := n.slots.recycle(s.id, st, !s.evicted); err != nil {
 		n.diskFailed(err)
 		return fmt.Errorf("delete segment %v: %w", s.id, err)
 	}

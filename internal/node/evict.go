@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -12,7 +11,14 @@ import (
 // more, and of which the caller knows that every member holds it. Unlike after
 // Delete, the node takes the segment back under the same epoch, should it become
 // a member again; appends of older epochs stay fenced. Absent is no error.
+//
+// It writes no tombstone, which would refuse the segment after a crash. The file may
+// come back then (S3), so it is removed whole and never becomes a slot.
 func (n *Node) Evict(ctx context.Context, id atoll.SegmentID) error {
+	if err := n.control(ctx, id); err != nil {
+		return fmt.Errorf("evict segment %v: %w", id, err)
+	}
+	defer n.done(id)
 	s, err := n.lookup(id)
 	if err != nil {
 		return nil
@@ -20,25 +26,18 @@ func (n *Node) Evict(ctx context.Context, id atoll.SegmentID) error {
 	s.mu.Lock()
 	epoch := max(s.mu.st.epoch, s.mu.tail.epoch)
 	s.mu.Unlock()
-	if err := n.Delete(ctx, id, epoch); err != nil {
-		return err
-	}
-	if err := n.control(ctx, id); err != nil {
+	if err := n.putState(state{id: id, epoch: epoch}); err != nil {
 		return fmt.Errorf("evict segment %v: %w", id, err)
 	}
-	defer n.done(id)
-	f, err := n.fs.Open(segmentPath(id))
-	if err == nil { // a reader has it still; the tombstone removes it at the next start (S4)
-		return f.Close()
+	s.evicted = true
+	if err := n.remove(ctx, s); err != nil {
+		return err
 	}
-	if st, is := n.states.get(id); !is || !errors.Is(err, atoll.ErrNotExist) || st.flags&deleted == 0 || st.epoch != epoch {
-		return nil
-	}
-	if err := n.fs.SyncDir(segmentsDir); err != nil { // the file must not outlive its tombstone
+	if err := n.fs.SyncDir(segmentsDir); err != nil {
 		n.diskFailed(err)
 		return fmt.Errorf("evict segment %v: %w", id, err)
 	}
-	return n.putState(state{id: id, epoch: epoch})
+	return nil
 }
 
 // FencedAt returns the epoch below which the node refuses a segment. It outlives an eviction.

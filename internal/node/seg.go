@@ -14,6 +14,8 @@ import (
 type seg struct {
 	id atoll.SegmentID
 
+	evicted bool // evicted is set and read during the id's turn.
+
 	mu struct {
 		sync.Mutex // guards the fields below
 		st         state

@@ -194,9 +194,10 @@ func (s *slots) add(path string, size atoll.BlockNo) {
 // recycle makes the file of a deleted segment a slot again if that is cheap, and
 // removes it otherwise. Neither need be durable: where the old name comes back
 // after a crash, its tombstone deletes it (S4), and who takes the slot syncs.
-func (s *slots) recycle(id atoll.SegmentID, st state) error {
+func (s *slots) recycle(id atoll.SegmentID, st state, reuse bool) error {
 	n := s.n
-	if n.ballast.wantsRefill() || s.bytes()+st.size.Bytes() > s.keep() || !s.patch(id, st) {
+	wanted := reuse && !n.ballast.wantsRefill() && s.bytes()+st.size.Bytes() <= s.keep()
+	if !wanted || !s.patch(id, st) {
 		defer n.ballast.refill(st.size.Bytes())
 		return n.fs.Remove(segmentPath(id))
 	}
