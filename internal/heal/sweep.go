@@ -68,7 +68,7 @@ func isStray(st *catalog.State, id atoll.NodeID, seg atoll.SegmentID) bool {
 }
 
 // evict removes copies that every member of their copysets was just seen to hold, or
-// that their head lists as dropped (H5).
+// that their head lists as dropped, or that are empty and have no head (H5).
 func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *catalog.State, ripe map[atoll.CopysetID][]wire.SegmentInfo) {
 	sets, ask := map[atoll.CopysetID]bool{}, []atoll.NodeID{}
 	for set := range ripe {
@@ -88,7 +88,9 @@ func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *cata
 			spare := evictable(st.Copysets[set], c.Seg, answers)
 			if !spare { // new members never get a dropped segment (H2), and a closed medium does not remove it
 				head := h.head(ctx, heads, c.Seg.Medium)
-				spare = head != nil && head.HasDropped(c.Seg)
+				empty := c.Length == 0 && !c.Damaged // A node that hung may have created it after its medium's deletion.
+				dropped := head != nil && head.HasDropped(c.Seg)
+				spare = dropped || head == nil && empty
 			}
 			now := h.opts.Catalog.State()
 			if ctx.Err() != nil {

@@ -201,3 +201,17 @@ func TestRemovedMemberHoldsUpNoMove(t *testing.T) {
 		})
 	}
 }
+
+// A hung node can finish creating a segment after it has been replaced and the medium has been deleted.
+func TestEmptyStrayIsEvicted(t *testing.T) {
+	withDrain(t, func(d *drain) {
+		former, late := d.Node(d.heir), atoll.SegmentID{Medium: 999, Ordinal: 1, Copyset: d.set.ID}
+		d.must(former.Create(d.t.Context(), late, 1, 32))
+		h := Open(Options{Catalog: d.owner.Catalog, Nodes: d.owner.Nodes, Media: d, Local: func() map[atoll.NodeID]Node { return map[atoll.NodeID]Node{d.heir: former} }})
+		defer h.Close()
+		time.Sleep(time.Hour)
+		if list, err := former.List(d.t.Context(), atoll.SegmentID{}, 10); len(list) > 0 || err != nil {
+			d.t.Errorf("the former member holds %v: %v", list, err)
+		}
+	})
+}
