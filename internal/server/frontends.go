@@ -30,7 +30,10 @@ func (s *Server) newFrontends() []frontend.Frontend {
 		Addr: c.Redis, Optional: c.origins["redis"] == "default", Login: c.RedisAuth == "users", Host: c.redisHost(), Ports: c.RedisPorts,
 		NewPoller: s.opts.Machine.NewPoller,
 	})
-	s.files = filesfront.New(filesfront.Config{Dir: s.home.Path(), Demo: s.opts.Demo, Origins: c.WebDAVOrigins, Keys: s.keys, Holder: s.opts.MountHolder})
+	s.files = filesfront.New(filesfront.Config{
+		Dir: s.home.Path(), Demo: s.opts.Demo, Origins: c.WebDAVOrigins, Keys: s.keys, Holder: s.opts.MountHolder,
+		Kernel: s.opts.Machine.Kernel, Hostname: s.opts.Machine.Hostname,
+	})
 	s.s3 = s3front.New(s3front.Config{Addr: c.S3, Domains: c.S3Domains, Keys: s.keys, Nodes: s.nodes})
 	return []frontend.Frontend{
 		s.nbd,

@@ -6,6 +6,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/gateway/fuse"
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/kv"
@@ -17,7 +18,8 @@ type Machine struct {
 	Net       host.Net
 	NewPoller func() resp.Poller // NewPoller must be set with Net, for the event loop of Redis.
 	Disks     disks.Dirs
-	Store     kv.KV // Store takes the place of the external etcd, which the settings must name.
+	Store     kv.KV       // Store takes the place of the external etcd, which the settings must name.
+	Kernel    fuse.Kernel // Kernel takes the mounts of file systems.
 	Hostname  string
 	PID       int
 

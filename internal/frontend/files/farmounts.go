@@ -49,7 +49,7 @@ func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote, p
 		return nil, fmt.Errorf("mount %s from server %s: %w", m.Name, n.Process.Host, err)
 	}
 	r := m.record()
-	o := fuse.Options{Name: m.Name, ReadOnly: r.ReadOnly || strings.Contains(m.Name, "@"), Flags: r.flags(), Log: f.log}
+	o := fuse.Options{Name: m.Name, ReadOnly: r.ReadOnly || strings.Contains(m.Name, "@"), Flags: r.flags(), Kernel: f.opts.Kernel, Log: f.log}
 	var mount *fuse.Mount
 	if paused != nil {
 		stop := context.AfterFunc(ctx, func() { _ = conn.Close() })

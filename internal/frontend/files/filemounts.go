@@ -100,6 +100,9 @@ type Config struct {
 	Keys *crypt.Keyring
 	// Holder returns a command that calls fuse.RunHolder. Without it mounts end with the server.
 	Holder func(dir string) *exec.Cmd
+	// Kernel and Hostname are set only for a simulated machine.
+	Kernel   fuse.Kernel
+	Hostname string
 }
 
 // Mounts are the mounts of this server. As a frontend it also serves files over HTTP.
@@ -238,7 +241,7 @@ func (f *Mounts) attach(ctx context.Context, m *fileMount, paused *fuse.Paused) 
 	root, err := subdirectory(files, m.Path)
 	var mount *fuse.Mount
 	if err == nil {
-		o := fuse.Options{Name: m.Name, Root: root, ReadOnly: r.ReadOnly, Flags: r.flags(), Place: f.place(m), Log: f.log}
+		o := fuse.Options{Name: m.Name, Root: root, ReadOnly: r.ReadOnly, Flags: r.flags(), Place: f.place(m), Kernel: f.opts.Kernel, Log: f.log}
 		o.Usage = usageOf(stay, nil)
 		if stay.Open == nil { // a version, or a mirror
 			o.ReadOnly = true
@@ -390,7 +393,8 @@ func (f *Mounts) serve(m *fileMount, now *mounted, paused *fuse.Paused) {
 // another in its place.
 func (f *Mounts) end(now *mounted, keep bool) {
 	defer now.stay.Leave()
-	if keep && os.Getuid() == 0 {
+	root := os.Getuid() == 0 || f.opts.Kernel != nil
+	if keep && root {
 		err := now.Cut()
 		if err == nil {
 			return

@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -32,7 +33,7 @@ func (m *fileMount) isPaused() bool {
 // place names a mount point among those of all servers.
 func (f *Mounts) place(m *fileMount) string {
 	machine, _ := os.Hostname() // If the name is not unique, a paused mount may lose its open files.
-	return fmt.Sprintf("%s:%s (%s)", machine, m.Dir, f.opts.Dir)
+	return fmt.Sprintf("%s:%s (%s)", cmp.Or(f.opts.Hostname, machine), m.Dir, f.opts.Dir)
 }
 
 // holderSocket is where the holder of a mount listens. Its name is no longer than the API's socket's.
@@ -79,7 +80,7 @@ func (f *Mounts) hold(m *fileMount) {
 
 // takeHeld returns the mount that the last server has paused or left by a crash, or nil.
 func (f *Mounts) takeHeld(m *fileMount) *fuse.Paused {
-	paused, err := fuse.TakeHeld(f.holderSocket(m), m.Dir)
+	paused, err := fuse.TakeHeld(f.opts.Kernel, f.holderSocket(m), m.Dir)
 	if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 		f.log.Warn("paused mount not taken over; mounting again", "dir", m.Dir, "err", err)
 	}
@@ -125,7 +126,7 @@ func (f *Mounts) resume(m *fileMount, paused *fuse.Paused) (now *mounted, over b
 		}
 	}
 	paused.Cut()
-	if name, _ := fuse.Found(m.Dir, answerWait); name == "" && !paused.Inherited() { // The user has unmounted it.
+	if paused.Unmounted() && !paused.Inherited() { // The user has unmounted it.
 		f.forget(m)
 		return nil, true
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -30,7 +31,7 @@ const (
 // device reads the requests of a connection of FUSE. Unlike the library's own loop it can stop
 // between two requests, which leaves the others waiting in the kernel.
 type device struct {
-	fd     int
+	endpoint
 	handle func(request []byte) // handle may use the bytes only until it returns.
 	turn   sync.Mutex           // Of a fixed number of readers, only the one with this lock reads.
 
@@ -43,9 +44,9 @@ type device struct {
 	gone     chan struct{} // gone is closed when the connection is unmounted or aborted.
 }
 
-// newDevice reads messages of up to size bytes from fd, which stays the caller's.
-func newDevice(fd, size int) *device {
-	d := &device{fd: fd, maxIdle: int32(min(max(runtime.GOMAXPROCS(0), 2), 16)), gone: make(chan struct{})}
+// newDevice reads messages of up to size bytes from an endpoint, which stays the caller's.
+func newDevice(e endpoint, size int) *device {
+	d := &device{endpoint: e, maxIdle: int32(min(max(runtime.GOMAXPROCS(0), 2), 16)), gone: make(chan struct{})}
 	d.markGone = sync.OnceFunc(func() { close(d.gone) })
 	d.buffers.New = func() any {
 		const page = 4096
@@ -69,7 +70,7 @@ func (d *device) start(handle func([]byte), readers int) {
 // next waits for a request. It returns nil when no more are to be read.
 func (d *device) next(buf []byte) []byte {
 	for !d.stopping.Load() {
-		n, err := unix.Read(d.fd, buf)
+		n, err := d.readRequest(buf)
 		switch {
 		case err == nil && n >= requestHeader:
 			return buf[:n]
@@ -135,19 +136,19 @@ func (d *device) readInTurn() {
 // stop returns when all requests that were read have been handled, and no more are read.
 func (d *device) stop() {
 	d.stopping.Store(true)
-	_ = unix.SetNonblock(d.fd, true) // This fails only for a bad descriptor.
+	d.setNonblock(true)
 	stopped := make(chan struct{})
 	go func() {
 		d.readers.Wait()
 		close(stopped)
 	}()
 	for backoff := retry.NewBackoff(time.Millisecond, 100*time.Millisecond); ; {
-		if d.idle.Load() > 0 {
+		if d.idle.Load() > 0 && d.simulated == nil {
 			d.wakeReaders()
 		}
 		select {
 		case <-stopped:
-			_ = unix.SetNonblock(d.fd, false)
+			d.setNonblock(false)
 			return
 		case <-time.After(backoff.Next()):
 		}
@@ -169,6 +170,9 @@ func (d *device) wakeReaders() {
 // write sends the kernel one message, of one or two parts. The kernel refuses answers to requests
 // that were interrupted, and notices about what it does not know.
 func (d *device) write(head, data []byte) unix.Errno {
+	if d.simulated != nil {
+		return d.simulated.Write(slices.Concat(head, data))
+	}
 	for {
 		var err error
 		if len(data) == 0 {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -86,11 +85,11 @@ func Relay(conn net.Conn, dir string, o Options) (*Mount, error) {
 
 func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	o.defaults(dir)
-	fd, err := mountDevice(dir, o, farWrite)
+	e, err := mountEndpoint(dir, o, farWrite)
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", dir, err)
 	}
-	m := newMount(dir, newDevice(fd, farMessage), o)
+	m := newMount(dir, newDevice(e, farMessage), o)
 	m.tune()
 	m.journal = newJournal()
 	m.relay(conn, &ticket{})
@@ -111,7 +110,7 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 
 // relay begins to carry the mount's messages. The ticket is empty unless the mount was paused.
 func (m *Mount) relay(conn net.Conn, t *ticket) {
-	r := &relay{m: m, dev: m.dev.fd, conn: conn, fence: m.fence, lease: t.Lease, stash: -1}
+	r := &relay{m: m, conn: conn, fence: m.fence, lease: t.Lease, stash: -1}
 	r.checkpoints, r.begun, r.ended = make(chan controlMessage, 1), make(chan struct{}), make(chan struct{})
 	if t.Init != nil {
 		close(r.begun)
@@ -120,7 +119,7 @@ func (m *Mount) relay(conn net.Conn, t *ticket) {
 	for _, node := range t.Locked {
 		r.locks.nodes[node] = true
 	}
-	if os.Getuid() != 0 {
+	if !m.dev.mayAbort() {
 		r.sent.ids, m.hangUp = map[uint64]bool{}, func() { _ = conn.Close() } // answer tells
 	}
 	for _, p := range t.Waiters {
@@ -196,7 +195,6 @@ func (m *Mount) Lost() <-chan struct{} { return m.lost }
 // relay carries messages between a kernel and a connection.
 type relay struct {
 	m     *Mount
-	dev   int
 	conn  net.Conn
 	fence *fence
 	mu    sync.Mutex // held while a message is sent
@@ -316,7 +314,7 @@ func (r *relay) here(p []byte) bool {
 
 // reply answers a request.
 func (r *relay) reply(request []byte, errno unix.Errno, body []byte) {
-	if _, err := unix.Write(r.dev, replyTo(binary.NativeEndian.Uint64(request[8:]), errno, body)); err != nil {
+	if err := r.m.dev.write(replyTo(binary.NativeEndian.Uint64(request[8:]), errno, body), nil); err != 0 {
 		r.m.log.Debug("request not answered", "err", err)
 	}
 }
@@ -393,7 +391,7 @@ func (r *relay) answer() {
 			return
 		}
 	}
-	r.sent.fail(r.dev)
+	r.sent.fail(r.m.dev.fd)
 	if errors.Is(err, unix.ENODEV) {
 		r.m.dev.markGone()
 	} else if !isClosed(r.m.dev.gone) {
@@ -419,7 +417,7 @@ func (r *relay) keepForRecovery() bool {
 	defer r.stopMu.Unlock()
 	m.dev.stop()
 	t := m.journal.replayable()
-	if t == nil || disconnected(r.dev) {
+	if t == nil || m.dev.disconnected() {
 		m.dev.stopping.Store(false) // so that it is noticed when the mount has ended
 		m.dev.start(r.ask, farReaders)
 		return false

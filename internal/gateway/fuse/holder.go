@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -64,6 +65,11 @@ func (p *Paused) Hold(holder *exec.Cmd, socket string) error {
 }
 
 func (p *Paused) startHolder(holder *exec.Cmd, socket string) error {
+	if p.dev.simulated != nil {
+		state, err := json.Marshal(p.heldState())
+		p.dev.simulated.Hold(state, p.journal.fd, p.ticket == nil)
+		return err
+	}
 	files, err := p.holderFiles(socket)
 	for _, f := range files {
 		defer f.Close()
@@ -102,17 +108,21 @@ func (p *Paused) holderFiles(socket string) (files []*os.File, err error) {
 	if p.journal != nil {
 		journal = p.journal.fd
 	}
-	for _, fd := range []int{p.marker, p.dev, p.locks, state, journal} {
+	for _, fd := range []int{p.marker, p.dev.fd, p.locks, state, journal} {
 		dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
 		if err != nil {
 			return files, err
 		}
 		files = append(files, os.NewFile(uintptr(dup), "mount"))
 	}
-	return files, json.NewEncoder(files[holderState-holderListener]).Encode(heldState{p.dir, p.minor, p.until, p.ticket, p.fence.save()})
+	return files, json.NewEncoder(files[holderState-holderListener]).Encode(p.heldState())
 }
 
-func readHeldState(state *os.File) (s heldState, err error) {
+func (p *Paused) heldState() heldState {
+	return heldState{p.dir, p.minor, p.until, p.ticket, p.fence.save()}
+}
+
+func readHeldState(state io.ReaderAt) (s heldState, err error) {
 	if err := json.NewDecoder(io.NewSectionReader(state, 0, maxHeldState)).Decode(&s); err != nil {
 		return s, fmt.Errorf("no state of a paused mount (%v): %w", err, atoll.ErrInvalid)
 	}
@@ -175,8 +185,11 @@ func handOver() bool {
 }
 
 // TakeHeld takes the mount on a directory from the holder at a socket's path, and removes the
-// socket. It returns ErrNotExist if there is no holder.
-func TakeHeld(socket, dir string) (*Paused, error) {
+// socket. It returns ErrNotExist if there is no holder. The Kernel is nil except in a simulation.
+func TakeHeld(k Kernel, socket, dir string) (*Paused, error) {
+	if k != nil {
+		return takeSimulated(k, dir)
+	}
 	conn, err := net.DialTimeout("unix", socket, holderWait)
 	_ = os.Remove(socket) // The socket may not exist.
 	if err != nil {
@@ -195,25 +208,41 @@ func TakeHeld(socket, dir string) (*Paused, error) {
 	}
 	_, _ = io.Copy(io.Discard, conn) // Wait for the holder to exit, or it would keep the mount alive if we crashed.
 	state := os.NewFile(uintptr(fds[2]), "state")
+	defer state.Close()
+	return inherit(dir, endpoint{fd: fds[0]}, fds[1], state, fds[3])
+}
+
+func takeSimulated(k Kernel, dir string) (*Paused, error) {
+	c, state, journal := k.TakeHeld(dir)
+	if c == nil {
+		return nil, atoll.ErrNotExist
+	}
+	locks, _ := (*mirror)(nil).stash() // After an error, a mount with the lease is not resumed.
+	return inherit(dir, endpoint{fd: -1, simulated: c}, locks, bytes.NewReader(state), journal)
+}
+
+// inherit returns the mount that a holder has sent. It takes over the descriptors.
+func inherit(dir string, dev endpoint, locks int, state io.ReaderAt, journal int) (*Paused, error) {
 	s, err := readHeldState(state)
 	if err == nil && s.Dir != dir {
 		err = fmt.Errorf("it has the one on %s: %w", s.Dir, atoll.ErrInvalid)
 	}
-	j, jerr := openJournal(fds[3])
+	j, jerr := openJournal(journal)
 	if jerr != nil {
-		closeAll(fds[3:])
+		closeAll([]int{journal})
 	}
 	if err == nil && (s.Ticket == nil || s.Ticket.Checkpoint != nil) {
 		if s.Ticket, s.Until = j.replayable(), time.Now().Add(fs.MaxPause); s.Ticket == nil {
 			err = errors.Join(ErrNotResumable, jerr)
 		}
 	}
-	if err = errors.Join(err, state.Close()); err != nil {
+	if err != nil {
 		j.close(false)
-		closeAll(fds[:2])
+		_ = dev.close() // Nothing was written, so an error loses nothing.
+		closeAll([]int{locks})
 		return nil, fmt.Errorf("take the mount on %s from its holder: %w", dir, err)
 	}
-	return &Paused{dir: dir, minor: s.Minor, dev: fds[0], locks: fds[1], ticket: s.Ticket, since: time.Now(), until: s.Until, fence: restoreFence(dir, s.Fenced), journal: j, held: true, marker: markPaused(s.Minor)}, nil
+	return &Paused{dir: dir, minor: s.Minor, dev: dev, locks: locks, ticket: s.Ticket, since: time.Now(), until: s.Until, fence: restoreFence(dir, s.Fenced), journal: j, held: true, marker: markPaused(s.Minor)}, nil
 }
 
 // receivedFiles returns the descriptors in the control data of a message.

@@ -52,6 +52,8 @@ type Options struct {
 	Leaving <-chan struct{}
 	// Usage reports on the mount to the primary that serves it. It may be nil.
 	Usage *Usage
+	// Kernel is nil except in a simulation.
+	Kernel Kernel
 
 	Log *slog.Logger
 
@@ -115,11 +117,11 @@ func newMount(dir string, dev *device, o Options) *Mount {
 // someone else unmounts it, or until the file system is closed, which pauses it.
 func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 	o.defaults(dir)
-	fd, err := mountDevice(dir, o, maxTransfer)
+	e, err := mountEndpoint(dir, o, maxTransfer)
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %v: %w", dir, err, atoll.ErrUnsupported)
 	}
-	m := newMount(dir, newDevice(fd, maxMessage), o)
+	m := newMount(dir, newDevice(e, maxMessage), o)
 	m.mirror = newMirror(dir)
 	m.tune()
 	s, _ := newResponder(f, o, m.link(), nil) // only a ticket can be refused
@@ -130,7 +132,7 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 	if err != nil {
 		s.end()
 		close(m.released)
-		return nil, errors.Join(fmt.Errorf("mount %s: %w", dir, err), unix.Close(fd), unmount(dir, unix.MNT_DETACH))
+		return nil, errors.Join(fmt.Errorf("mount %s: %w", dir, err), e.close(), e.unmount(dir, unix.MNT_DETACH))
 	}
 	m.dev.write(answer, nil)
 	m.journal = newJournal()
@@ -235,7 +237,7 @@ func (m *Mount) release(t *ticket, locks int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	defer close(m.released)
-	p := &Paused{minor: m.minor, dev: m.dev.fd, locks: locks, ticket: t, since: time.Now(), until: time.Now().Add(fs.MaxPause), fence: m.fence, marker: -1, journal: m.journal}
+	p := &Paused{minor: m.minor, dev: m.dev.endpoint, locks: locks, ticket: t, since: time.Now(), until: time.Now().Add(fs.MaxPause), fence: m.fence, marker: -1, journal: m.journal}
 	if t != nil && m.resumable.Load() {
 		if t.Checkpoint == nil {
 			m.journal.clear(t)
@@ -430,7 +432,7 @@ func (m *Mount) Unmount(force bool) error {
 	if m.mirror != nil { // its own files are no reason to stay
 		m.mirror.open(false)
 	}
-	err := unmount(m.dir, flags)
+	err := m.dev.unmount(m.dir, flags)
 	switch {
 	case errors.Is(err, unix.EBUSY):
 		if m.mirror != nil {
@@ -492,7 +494,7 @@ func (m *Mount) cut() error {
 		return nil
 	}
 	m.resumable.Store(false)
-	return cutDevice(m.dev.fd, m.minor)
+	return m.dev.abort(m.minor)
 }
 
 // Cut ends the mount but leaves it in the tree: programs get errors there, until Clear or

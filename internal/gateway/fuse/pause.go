@@ -73,7 +73,7 @@ func firstFileNumber() uint64 { return uint64(time.Now().UnixNano()) }
 type Paused struct {
 	dir    string
 	minor  int
-	dev    int
+	dev    endpoint
 	locks  int // locks is the socket from mirror.stash.
 	ticket *ticket
 	since  time.Time // The kernel has got no read lease after this time.
@@ -148,9 +148,12 @@ func (m *Mount) dropPaused() {
 
 // Resumable reports whether the mount is still on its directory, and has not waited too long.
 func (p *Paused) Resumable() bool {
-	at := find(p.dir)
-	return at != nil && at.minor == p.minor && time.Now().Before(p.until) && !disconnected(p.dev)
+	at := p.dev.find(p.dir)
+	return at != nil && at.minor == p.minor && time.Now().Before(p.until) && !p.dev.disconnected()
 }
+
+// Unmounted reports whether the directory has no mount of Atoll any more. It may be called after Cut.
+func (p *Paused) Unmounted() bool { return p.dev.find(p.dir) == nil }
 
 // Inherited reports whether another process has paused the mount.
 func (p *Paused) Inherited() bool { return p.held }
@@ -164,14 +167,15 @@ func (p *Paused) WaitFor(limit time.Duration) { p.until = time.Now().Add(limit) 
 // Cut ends the mount but leaves it in the tree, as Mount.Cut does.
 func (p *Paused) Cut() {
 	// Only root can abort. Closing has the same effect, once no starting child process has the device.
-	_ = cutDevice(p.dev, p.minor)
+	_ = p.dev.abort(p.minor)
 	p.close(false)
 }
 
 // close gives up this process's part of the mount. With held, a holder has the journal.
 func (p *Paused) close(held bool) {
 	p.journal.close(held)
-	closeAll([]int{p.dev, p.locks, p.marker})
+	_ = p.dev.close() // Nothing was written, so an error loses nothing.
+	closeAll([]int{p.locks, p.marker})
 }
 
 // pausedAddress is an abstract socket address that is bound while the mount of a number is paused.

@@ -381,7 +381,7 @@ func (r *recorder) finish(map[uint64]uint64) ([]uint64, error) { return nil, nil
 // A journal is of no use from a change that it lacks until a checkpoint has covered that.
 func TestJournalGaps(t *testing.T) {
 	tiertest.Standard(t)
-	j, nowhere := newJournal(), newDevice(-1, 0)
+	j, nowhere := newJournal(), newDevice(endpoint{fd: -1}, 0)
 	defer j.close(false)
 	ask := func(bool) (*ticket, error) { return &ticket{Checkpoint: &fs.Checkpoint{Session: 1}}, nil }
 	id := uint64(0)

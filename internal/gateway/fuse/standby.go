@@ -32,7 +32,7 @@ func (m *Mount) Guard(holder *exec.Cmd, socket string) error {
 	if isClosed(m.released) {
 		return nil
 	}
-	return (&Paused{dir: m.dir, minor: m.minor, dev: m.dev.fd, fence: m.fence, journal: m.journal}).Guard(holder, socket)
+	return (&Paused{dir: m.dir, minor: m.minor, dev: m.dev.endpoint, fence: m.fence, journal: m.journal}).Guard(holder, socket)
 }
 
 // Guard is Mount.Guard for a mount that is to be resumed.
@@ -43,6 +43,9 @@ func (p *Paused) Guard(holder *exec.Cmd, socket string) error {
 	}
 	j.standby.stop()
 	j.standby = nil
+	if p.dev.simulated != nil {
+		return (&Paused{dir: p.dir, dev: p.dev, journal: j}).startHolder(holder, socket)
+	}
 	watched, alive, err := os.Pipe()
 	if err != nil {
 		return fmt.Errorf("start a holder for the mount on %s: %w", p.dir, err)
