@@ -488,6 +488,11 @@ func (f *Mounts) watch(m *fileMount, now *mounted) (over bool) {
 func (f *Mounts) forget(m *fileMount) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.unlist(m)
+}
+
+// unlist is forget for a caller that holds f.mu.
+func (f *Mounts) unlist(m *fileMount) {
 	if f.by[m.Dir] != m { // the server is stopping
 		return
 	}
@@ -583,7 +588,7 @@ func (f *Mounts) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*atol
 			err = errors.Join(err, now.Abort())
 			now.stay.Leave()
 		}
-		delete(f.by, m.Dir)
+		f.unlist(m) // Another call may have written the list meanwhile.
 		return nil, cmpErr(err, atoll.ErrClosed)
 	}
 	f.wg.Go(func() { f.serve(m, now, nil) })
