@@ -53,6 +53,7 @@ func (w *world) failover() {
 		spansHosts := v.Replicas >= needed && int(v.Replicas) <= w.hosts()
 		return spansHosts && strings.HasPrefix(v.Redundancy, "replicas") && v.Parent == ""
 	})
+	defer w.expectMountsToLast(redundant, victim)()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	if slices.Contains(w.gateways(), victim) && !w.oneIn(4) { // A new primary has the most to do.

@@ -38,6 +38,7 @@ func (w *world) checkRecovery() {
 	w.within(w.plan.recovery, "the cluster becomes healthy", func() error { return errors.Join(w.alignClones(), w.verifyAfterReadErrors(), w.healthy()) })
 	w.logf("the cluster is healthy")
 	concurrently(w.media, func(m *medium) {
+		m.checkMounts()
 		m.checkContents()
 		w.within(statusLag, m.name+" takes a write in a healthy cluster", func() error {
 			return m.connect(pick(w, w.gateways()...), m.name, m.writeSome)

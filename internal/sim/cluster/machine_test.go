@@ -85,8 +85,8 @@ func (m *machine) boot() {
 	w.must("load settings", err)
 	go p.run(ctx, cfg, server.Options{Log: p.logger(), Version: "simulated", Machine: server.Machine{
 		Net: p, NewPoller: p.newPoller, Disks: mounts{p}, Store: &watchedStore{KV: w.etcd.Client(p.name), machine: m}, Hostname: m.name, PID: pid,
-		CheckpointBytes: w.plan.checkpointBytes, ObserveCipher: w.keyStreams.Observe,
-	}})
+		CheckpointBytes: w.plan.checkpointBytes, ObserveCipher: w.keyStreams.Observe, Kernel: p,
+	}, MountHolder: noHolderProcess})
 }
 
 func (p *process) run(ctx context.Context, cfg *server.Config, o server.Options) {
@@ -154,6 +154,7 @@ func (m *machine) kill() {
 	m.process, p.dead = nil, true
 	delete(w.live, p.name)
 	w.etcd.Cut(p.name, true)
+	p.leaveMounts()
 	for _, l := range p.listeners {
 		_ = l.Close()
 	}
@@ -173,6 +174,7 @@ func (m *machine) kill() {
 // cutPower kills the server, and loses or tears what its disks have not synced.
 func (m *machine) cutPower() {
 	m.kill()
+	m.loseMounts()
 	for _, d := range m.disks {
 		d.load(d.files.Crash(m.w.rng, pick(m.w, hosttest.LoseUnsynced, hosttest.Random)))
 	}

@@ -126,10 +126,12 @@ func remove(w *world, m *medium) error {
 func (w *world) forget(m *medium) {
 	m.pause()
 	m.checkHistory()
+	w.unmountAll(m.name)
 	w.media = filter(w.media, func(other *medium) bool { return other != m })
 }
 
 func (w *world) deleteMedium(name string) error {
+	w.unmountAll(name)
 	return unlessAbsent(call(w, w.api().Volumes.DeleteVolume, &atollv1.DeleteVolumeRequest{Name: name, Now: true}))
 }
 
@@ -139,6 +141,9 @@ func (m *medium) newVersion() (v version, err error) {
 	a := access{call: w.now()}
 	if _, err := call(w, w.api().Versions.CreateVersion, &atollv1.CreateVersionRequest{Media: []string{m.name}, Name: label}); err != nil {
 		return v, err
+	}
+	if m.kind == fileSystem { // The version may have a running write, which mounts need not show yet.
+		time.Sleep(cacheLife)
 	}
 	a.ret, v.name = w.now(), m.name+"@"+label
 	if v.values, err = m.readAll(pick(w, w.gateways()...), v.name); err == nil {
@@ -282,7 +287,7 @@ func splitCopyset(w *world, _ *medium) error {
 }
 
 func move(w *world, m *medium) error {
-	return errorOf(call(w, w.api().Volumes.MoveVolume, &atollv1.MoveVolumeRequest{Name: m.name, To: pick(w, w.gateways()...).name}))
+	return errorOf(call(w, w.api().Volumes.MoveVolume, &atollv1.MoveVolumeRequest{Name: m.name, To: pick(w, w.gateways()...).name, Force: m.kind == fileSystem}))
 }
 
 func (w *world) drain(d *disk) error {

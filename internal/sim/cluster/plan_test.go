@@ -130,6 +130,8 @@ func (w *world) createMedium() (*medium, error) {
 		}
 	case database:
 		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Redundancy: redundancy})
+	case fileSystem:
+		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, Kind: "fs", Redundancy: redundancy})
 	default:
 		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 8 << 20, Cache: k.name, Redundancy: redundancy})
 	}

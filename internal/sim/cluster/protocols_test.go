@@ -37,8 +37,9 @@ var (
 	writeback    = &kind{"writeback", 128, 64, dialNBD(true)}
 	database     = &kind{"database", 8, 1, dialRedis}
 	bucket       = &kind{"bucket", 8, 1, dialS3}
+	fileSystem   = &kind{"files", fileCount, 1, dialMount}
 
-	kinds = []*kind{writethrough, writeback, database, bucket}
+	kinds = []*kind{writethrough, writeback, database, bucket, fileSystem}
 )
 
 func (k *kind) isVolume() bool { return k == writethrough || k == writeback }

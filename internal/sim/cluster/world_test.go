@@ -45,6 +45,9 @@ type world struct {
 	lastID, lastEvent int64
 	past              []string // past lists what has been covered.
 	undo              []func() // The operator calls these once the faults have ended.
+
+	mountPoints []*mountPoint
+	unconfirmed map[fileWrite]int // These writes are running, or have failed.
 }
 
 // stableProtoJSON keeps protobuf from adding spaces by the program's hash, which would change the time on a link.
@@ -64,7 +67,7 @@ func TestOneSeed(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
 		w := &world{
 			t: t, ctx: context.Background(), rng: rand.New(rand.NewPCG(seed, 0)), began: time.Now(),
-			net: hosttest.NewNet(seed), cuts: map[[2]string]int{}, live: map[string]*process{},
+			net: hosttest.NewNet(seed), cuts: map[[2]string]int{}, live: map[string]*process{}, unconfirmed: map[fileWrite]int{},
 		}
 		go w.collectGarbage()
 		w.run()

@@ -1,0 +1,135 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+)
+
+// mountPoint is a directory on which a machine mounts a file system. The machine's clients share it.
+type mountPoint struct {
+	at          *machine
+	name, dir   string
+	kernel      *kernel // kernel is the latest mount.
+	mustLast    *kernel // It is a finding if this mount is lost.
+	clients     int
+	established bool // A call to mount has succeeded, so the server keeps the directory mounted.
+	retired     bool // The directory is being unmounted, and is never used again.
+	turns       [fileCount]sync.Mutex
+}
+
+func (p *mountPoint) String() string {
+	return fmt.Sprintf("%v:%s", p.at, strings.TrimPrefix(p.dir, workDir))
+}
+
+func (w *world) mountsOf(name string) []*mountPoint {
+	return filter(w.mountPoints, func(p *mountPoint) bool { return p.name == name && !p.retired })
+}
+
+// dialMount mounts a file system, unless the machine has it already.
+func dialMount(ctx context.Context, at *machine, name string) (connection, error) {
+	w := at.w
+	if !at.serves() {
+		return nil, errRefused
+	}
+	here := filter(w.mountsOf(name), func(p *mountPoint) bool { return p.at == at })
+	if len(here) == 0 {
+		here = append(here, &mountPoint{at: at, name: name, dir: fmt.Sprintf("%s/%s.%d", workDir, name, w.nextID())})
+		w.must("create a mount point", os.Mkdir(here[0].dir, 0o700))
+		w.mountPoints = append(w.mountPoints, here[0])
+	}
+	p := here[0]
+	p.clients++
+	_, err := at.process.api.Mounts.Mount(ctx, &atollv1.MountRequest{Name: name, Dir: p.dir})
+	if err != nil {
+		_ = p.Close()
+		return nil, err
+	}
+	p.established = true
+	return p, nil
+}
+
+// Close sometimes unmounts, so that mounts of all ages meet the faults, with and without the cache lease.
+func (p *mountPoint) Close() error {
+	p.clients--
+	keep := p.established && !strings.Contains(p.name, "@") && !p.at.w.oneIn(4)
+	if p.clients == 0 && !keep {
+		p.retired = true
+		go p.unmount()
+	}
+	return nil
+}
+
+// unmount tries until a server that is not stopping has taken the directory off its list.
+func (p *mountPoint) unmount() {
+	for force := false; ; force = true {
+		if p.at.serves() {
+			err := unlessAbsent(call(p.at.w, p.at.process.api.Mounts.Unmount, &atollv1.UnmountRequest{Dir: p.dir, Force: force}))
+			if err == nil && p.at.down == 0 {
+				return
+			}
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+// unmountAll frees a medium for its deletion. It does not wait for servers that are away.
+func (w *world) unmountAll(name string) {
+	for _, p := range w.mountsOf(name) {
+		p.retired = true
+		go p.unmount()
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// hasLease reports whether the mount has the cache lease, with which the kernel keeps the locks.
+func (k *kernel) hasLease() bool { return k.flags&gofuse.CAP_POSIX_LOCKS == 0 }
+
+// noteLoss counts a mount that was given up, now that its server mounts again.
+func (p *mountPoint) noteLoss() {
+	w := p.at.w
+	w.logf("the mount on %v was lost", p)
+	switch {
+	case p.kernel.hasLease():
+		w.covered("mount with the lease lost")
+	case p.mustLast == p.kernel:
+		w.failf("the mount on %v is lost although only another machine has failed", p)
+	default:
+		w.covered("mount lost")
+	}
+}
+
+// expectMountsToLast demands, until end is called, that the present mounts get through the failure of another
+// machine. The manual exempts the mount with the lease, and has too many exceptions for faults that overlap.
+func (w *world) expectMountsToLast(media []*medium, failing *machine) (end func()) {
+	for _, m := range media {
+		for _, p := range w.mountsOf(m.name) {
+			if p.established && p.at != failing {
+				p.mustLast = p.kernel
+			}
+		}
+	}
+	return func() {
+		for _, p := range w.mountPoints {
+			p.mustLast = nil
+		}
+	}
+}
+
+// checkMounts demands that every mount of a file system is served again.
+func (m *medium) checkMounts() {
+	for _, p := range m.w.mountsOf(m.name) {
+		m.w.within(statusLag, fmt.Sprint("the mount on ", p, " answers"), func() error {
+			ctx, cancel := context.WithTimeout(m.w.ctx, requestLimit)
+			defer cancel()
+			return p.withFile(ctx, 0, (*kernel).statfs)
+		})
+	}
+}
