@@ -152,10 +152,21 @@ type writerSeg struct {
 	nodes []wire.Node
 	sum   uint32 // of the last batch header
 
+	runners  []atoll.UUID // These processes ran the nodes when the segment was registered.
 	reached  segmentProgress
 	cipher   crypt.Segment
 	progress []*progress
 	windows  []*qos.Window
+}
+
+// restarted reports whether another process runs one of the segment's nodes by now.
+func (s *writerSeg) restarted(st *catalog.State) bool {
+	for i, id := range s.ids {
+		if rec := st.Nodes[id]; rec.Up && rec.Process != s.runners[i] {
+			return true
+		}
+	}
+	return false
 }
 
 // DefaultMin returns the least number of healthy nodes with which a policy lets
@@ -553,7 +564,8 @@ func (w *Writer) apply(ev event, e *Entry, more <-chan *Entry) {
 const lookEvery = 2 * time.Second
 
 // moveOn rolls, or gives up the next segment, when a member of its copyset is being replaced,
-// which waits until no segment of it is unsealed. It does the same when a member holds its writes back.
+// which waits until no segment of it is unsealed. It does the same when a member holds its writes back,
+// or has restarted: after a crash, a replica cannot vouch for its length alone until it is sealed (R1).
 func (w *Writer) moveOn(ev event) {
 	if ev.now-w.asked < lookEvery/2 || w.core.cur == nil || w.core.rolling == w.core.cur {
 		return
@@ -562,7 +574,10 @@ func (w *Writer) moveOn(ev event) {
 	w.adjustIdle()
 	st := w.opts.Nodes.State()
 	busy := w.core.head < w.core.tail || ev.now-w.core.lastUse < lookEvery/2
-	leave := func(s *coreSeg) bool { return len(st.CopysetOf(s.id).Moves) > 0 || busy && writerView{w}.holdsBack(s) }
+	leave := func(s *coreSeg) bool {
+		changed := len(st.CopysetOf(s.id).Moves) > 0 || w.seg(s.no).restarted(st)
+		return changed || busy && writerView{w}.holdsBack(s)
+	}
 	if next := w.core.next; next != nil && next.state != segRegistering && leave(next) {
 		w.core.apply(event{kind: evDropNext, now: ev.now, valid: ev.valid})
 	}
@@ -591,6 +606,7 @@ func (w *Writer) register(ev *event) {
 	s := &writerSeg{no: ev.seg, id: ev.id, ids: ev.nodes, size: ev.size, class: ev.class, nodes: make([]wire.Node, len(ev.nodes))}
 	for i, id := range ev.nodes {
 		s.nodes[i] = w.opts.Nodes.conn(id)
+		s.runners = append(s.runners, w.opts.Nodes.State().Nodes[id].Process)
 		s.progress = append(s.progress, w.opts.Nodes.progressOf(id))
 		s.windows = append(s.windows, w.opts.Nodes.windowOf(id))
 	}

@@ -40,3 +40,28 @@ func TestRestoredLinkEndsSuspicion(t *testing.T) {
 		wantReplicas("after another kind of failure", 2)
 	})
 }
+
+// A replica whose node has restarted must be sealed soon, even if no write has noticed the restart.
+func TestRestartOfNodeSealsSegment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 2)
+		w := c.writer(twoReplicas)
+		defer mustClose(t, w)
+		mustAppend(t, w, 1, 1)
+		time.Sleep(lookEvery)
+		if synctest.Wait(); len(c.open()) != 1 {
+			t.Fatalf("unsealed before the restart: %v", c.open())
+		}
+		c.mu.Lock()
+		c.change(func(st *catalog.State) {
+			rec := st.Nodes[2]
+			rec.Process = atoll.UUID{2}
+			st.Nodes[2] = rec
+		})
+		c.mu.Unlock()
+		time.Sleep(lookEvery)
+		if synctest.Wait(); len(c.open()) != 0 {
+			t.Errorf("still unsealed: %v", c.open())
+		}
+	})
+}
