@@ -44,6 +44,7 @@ func (w *world) failover() {
 	if len(others) == 0 {
 		return
 	}
+	time.Sleep(3 * time.Second) // Primaries need 2 s to seal the segments of nodes that have crashed before.
 	failure, needed := pick(w, outages...), int32(2)
 	if w.oneIn(2) { // Of two hosts that both run, nobody can tell which is at fault.
 		failure, needed = pick(w, grayFailures...), 3
