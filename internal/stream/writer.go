@@ -532,7 +532,8 @@ func (w *Writer) apply(ev event, e *Entry, more <-chan *Entry) {
 	if e != nil {
 		w.enqueue(e, ev)
 	}
-	for w.core.room() > 0 {
+	// Entries that the core is done with keep their places until its effects have been carried out.
+	for w.ring[w.core.tail%maxEntries] == nil {
 		select {
 		case e := <-more:
 			w.enqueue(e, ev)
