@@ -25,7 +25,10 @@ func (r *repairer) apart() {
 		}
 		usable := func(n catalog.Node) bool { return takes(n) && r.fits(set, n) && reachedByAll(r.st, n) }
 		if old, is := r.misplaced(set, usable); is && len(r.out.Start) < movesPerPlan {
-			r.start(want{set, old, catalog.MoveApart, len(set.Nodes)})
+			stay := others(set.Nodes, old)
+			cutOff := func(n catalog.Node) bool { return !reachedByAll(r.st, n) }
+			targets := slices.DeleteFunc(slices.Clone(r.candidates(set, stay)), cutOff)
+			r.startAmong(want{set, old, catalog.MoveApart, len(set.Nodes)}, stay, targets)
 		}
 	}
 }

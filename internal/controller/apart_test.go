@@ -18,6 +18,11 @@ func TestReplicasMoveApartOnlyOverWorkingLinks(t *testing.T) {
 	if moves := planRepair(st, noon, 0).Start; len(moves) != 0 {
 		t.Errorf("with a broken link: %+v", moves)
 	}
+	st.Nodes[4] = cluster(4).Nodes[4]
+	if moves := planRepair(st, noon, 0).Start; len(moves) != 1 || moves[0].move.New != 4 {
+		t.Errorf("with another host: %+v", moves)
+	}
+	delete(st.Nodes, 4)
 	st.Processes = nil
 	if moves := planRepair(st, noon, 0).Start; len(moves) != 1 || moves[0].move.New != 3 {
 		t.Errorf("with the link restored: %+v", moves)

@@ -470,8 +470,8 @@ func (n *Node) Delete(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch
 	return n.remove(ctx, s)
 }
 
-// remove takes a segment with a tombstone out of the map and gives its file
-// back once nobody reads it. What a stop prevents is done at the next open (S4).
+// remove takes a deleted or evicted segment out of the map and gives its file back
+// once nobody reads it. What a stop prevents, a tombstone does at the next open (S4).
 func (n *Node) remove(ctx context.Context, s *seg) error {
 	s.mu.Lock()
 	s.mu.gone = true

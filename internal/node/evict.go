@@ -24,7 +24,7 @@ func (n *Node) Evict(ctx context.Context, id atoll.SegmentID) error {
 		return nil
 	}
 	s.mu.Lock()
-	epoch := max(s.mu.st.epoch, s.mu.tail.epoch)
+	epoch, missing := max(s.mu.st.epoch, s.mu.tail.epoch), s.mu.missing
 	s.mu.Unlock()
 	if err := n.putState(state{id: id, epoch: epoch}); err != nil {
 		return fmt.Errorf("evict segment %v: %w", id, err)
@@ -32,6 +32,9 @@ func (n *Node) Evict(ctx context.Context, id atoll.SegmentID) error {
 	s.evicted = true
 	if err := n.remove(ctx, s); err != nil {
 		return err
+	}
+	if missing { // The file may only have failed to open.
+		_ = n.fs.Remove(segmentPath(id))
 	}
 	if err := n.fs.SyncDir(segmentsDir); err != nil {
 		n.diskFailed(err)

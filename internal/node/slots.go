@@ -194,6 +194,7 @@ func (s *slots) add(path string, size atoll.BlockNo) {
 // recycle makes the file of a deleted segment a slot again if that is cheap, and
 // removes it otherwise. Neither need be durable: where the old name comes back
 // after a crash, its tombstone deletes it (S4), and who takes the slot syncs.
+// A file without a tombstone must be passed without reuse.
 func (s *slots) recycle(id atoll.SegmentID, st state, reuse bool) error {
 	n := s.n
 	wanted := reuse && !n.ballast.wantsRefill() && s.bytes()+st.size.Bytes() <= s.keep()

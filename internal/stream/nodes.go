@@ -316,7 +316,7 @@ func (n *Nodes) Suspect(id atoll.NodeID, err error) {
 	unreachable := !n.reaches(rec)
 	n.mu.Lock()
 	s := n.mu.suspects[id]
-	if s == nil {
+	if s == nil || s.unreachable && !unreachable {
 		s = &suspicion{}
 		n.mu.suspects[id] = s
 	}

@@ -38,6 +38,8 @@ func TestRestoredLinkEndsSuspicion(t *testing.T) {
 		wantReplicas("once it is restored", 3)
 		c.view.Suspect(3, atoll.ErrIO)
 		wantReplicas("after another kind of failure", 2)
+		time.Sleep(firstSuspicion)
+		wantReplicas("soon after that", 3)
 	})
 }
 
