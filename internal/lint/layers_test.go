@@ -14,9 +14,11 @@ import (
 // new package does not pass until it has a line here.
 var layers = map[string]int{
 	"scripts/portable": 0, // a check of make lint
-	"scripts/runtests": 0,
+	"scripts/runtests": 1,
 	"internal/lint":    0,
 	"internal/retry":   0,
+
+	"internal/sim/overlay": 0,
 
 	"internal/atoll": 0,
 	"internal/host":  1,

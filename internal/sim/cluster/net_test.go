@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"slices"
 	"syscall"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/gateway/resp"
+	"github.com/atollstore/atoll/internal/gateway/resp/resptest"
+	"github.com/atollstore/atoll/internal/host/hosttest"
 )
 
 // deadPeerTime is how long a connection outlasts a cut, as with TCP's keepalive.
@@ -67,47 +69,21 @@ func (l listener) Accept() (net.Conn, error) {
 	return l.owner.own(c), nil
 }
 
-type tcpConn interface {
-	net.Conn
-	CloseWrite() error
-	SetLinger(int) error
-}
-
 // socket is a connection that ends with its process.
-type socket struct {
-	tcpConn
-	closed bool
-}
+type socket struct{ *hosttest.Socket }
 
 func (p *process) own(c net.Conn) *socket {
-	s := &socket{tcpConn: c.(tcpConn)}
-	p.sockets = append(slices.DeleteFunc(p.sockets, func(s *socket) bool { return s.closed }), s)
+	s := &socket{hosttest.NewSocket(c)}
+	p.sockets = append(slices.DeleteFunc(p.sockets, (*socket).Closed), s)
 	if p.dead {
 		_ = s.Close()
 	}
 	return s
 }
 
-func (s *socket) Close() error {
-	s.closed = true
-	return s.tcpConn.Close()
-}
-
 func (s *socket) reset() { _, _ = s.SetLinger(0), s.Close() }
 
-// SyscallConn serves those who ask the kernel whether the peer has hung up. They learn nothing.
-func (s *socket) SyscallConn() (syscall.RawConn, error) {
-	if s.closed {
-		return nil, net.ErrClosed
-	}
-	return noDescriptor{}, nil
-}
-
-type noDescriptor struct{}
-
-func (noDescriptor) Control(func(uintptr)) error    { return nil }
-func (noDescriptor) Read(func(uintptr) bool) error  { return io.ErrNoProgress }
-func (noDescriptor) Write(func(uintptr) bool) error { return io.ErrNoProgress }
+func (p *process) newPoller() resp.Poller { return resptest.NewPoller(p, p.machine.w.nextID) }
 
 // cut stops what one machine sends to another until heal is called.
 func (w *world) cut(sender, receiver *machine) (heal func()) {
