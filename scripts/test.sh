@@ -36,8 +36,8 @@ run() {
   for name in ATOLL_SEED ATOLL_TIER ATOLL_LONG ATOLL_ENCRYPTED CGO_ENABLED; do
     command+=${!name:+$name=${!name} }
   done
-  command+="go test -count=1 $1"
-  $go test -json -vet=off -toolexec 'nice env GOGC=400' "${flags[@]}" "${@:2}" </dev/null |
+  command+="go test -toolexec \$PWD/scripts/toolexec.sh -count=1 $1"
+  $go test -json -vet=off -toolexec "nice env GOGC=400 bash '$PWD/scripts/toolexec.sh'" "${flags[@]}" "${@:2}" </dev/null |
     stdbuf -oL sed "s|^{|{\"Command\":\"$command\",|" || touch "$work/failed"
 }
 

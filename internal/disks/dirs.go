@@ -37,10 +37,11 @@ type Dir struct {
 	Class       string // Class is the detected disk class, or empty.
 }
 
-// kernelDirs are the real Dirs.
-type kernelDirs struct{}
+// KernelDirs are the real Dirs.
+type KernelDirs struct{}
 
-func (kernelDirs) Resolve(path string) (string, error) {
+// Resolve implements Dirs.
+func (KernelDirs) Resolve(path string) (string, error) {
 	path, err := filepath.EvalSymlinks(filepath.Clean(path))
 	if err != nil {
 		return "", err
@@ -52,18 +53,21 @@ func (kernelDirs) Resolve(path string) (string, error) {
 	return path, err
 }
 
-func (kernelDirs) Blank(path string) bool {
+// Blank implements Dirs.
+func (KernelDirs) Blank(path string) bool {
 	_, err := os.Stat(filepath.Join(path, node.IdentityFile))
 	return errors.Is(err, os.ErrNotExist)
 }
 
-func (kernelDirs) Foreign(path string) bool {
+// Foreign implements Dirs.
+func (KernelDirs) Foreign(path string) bool {
 	names, err := os.ReadDir(path)
 	empty := err == nil && len(names) == 0
 	return !empty && !onlyLost(names) && UsedDisk(path) != nil
 }
 
-func (kernelDirs) Probe(path string) {
+// Probe implements Dirs.
+func (KernelDirs) Probe(path string) {
 	f, err := os.Open(filepath.Join(path, node.IdentityFile))
 	if err != nil {
 		return
@@ -75,7 +79,8 @@ func (kernelDirs) Probe(path string) {
 	}
 }
 
-func (kernelDirs) Open(path string, create bool, reads *host.Reads) (Dir, error) {
+// Open implements Dirs.
+func (KernelDirs) Open(path string, create bool, reads *host.Reads) (Dir, error) {
 	if create {
 		if err := os.MkdirAll(path, 0o700); err != nil {
 			return Dir{}, fmt.Errorf("%v: %w", err, atoll.ErrInvalid)
@@ -89,7 +94,8 @@ func (kernelDirs) Open(path string, create bool, reads *host.Reads) (Dir, error)
 	return Dir{FS: dir, Close: dir.Close, SharedFlush: dir.WholeFlush(), Device: device, Class: detectClass(path, device)}, nil
 }
 
-func (kernelDirs) Watch(path string) (func() error, error) {
+// Watch implements Dirs.
+func (KernelDirs) Watch(path string) (func() error, error) {
 	first, err := stampOf(path)
 	return func() error {
 		now, err := stampOf(path)

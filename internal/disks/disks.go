@@ -101,7 +101,7 @@ type Options struct {
 // New returns a set in which no disk is open.
 func New(o Options) *Set {
 	d := &Set{opts: o, cat: o.Catalog, nodes: o.Nodes, dataDir: o.DataDir, added: o.DataDir.AddedDisks(), session: o.Session, log: o.Log, stopWatch: func() {}}
-	d.dirs = cmp.Or[Dirs](o.Dirs, kernelDirs{})
+	d.dirs = cmp.Or[Dirs](o.Dirs, KernelDirs{})
 	d.mu.missing = map[string]Missing{}
 	d.mu.disks = map[atoll.NodeID]*Disk{}
 	d.mu.committers = map[uint64]*node.Committer{}

@@ -9,7 +9,7 @@ import (
 func AnyUsed(ctx context.Context, paths []string) bool {
 	var used atomic.Bool
 	hung := unanswered(ctx, paths, func(path string) {
-		if !(kernelDirs{}).Blank(path) {
+		if !(KernelDirs{}).Blank(path) {
 			used.Store(true)
 		}
 	})

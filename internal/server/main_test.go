@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -39,10 +40,19 @@ func testConfig(t *testing.T, dir string, args ...string) *Config {
 	return cfg
 }
 
+// tryStart starts a server that the caller has to stop.
+func tryStart(t *testing.T, cfg *Config, o Options) (*Server, error) {
+	o.Log, o.Version = testLog(t), "test"
+	if virtualtest.Active() {
+		m := virtualtest.MachineFor(cfg.Data, cfg.Listen, cfg.Join)
+		cfg.Etcd, o.Machine = m.Etcd, Machine{Net: m.Net, NewPoller: m.NewPoller, Disks: m.Disks, Store: m.Store}
+	}
+	return Start(t.Context(), cfg, o)
+}
+
 func start(t *testing.T, cfg *Config, o Options) *Server {
 	t.Helper()
-	o.Log, o.Version = testLog(t), "test"
-	s, err := Start(t.Context(), cfg, o)
+	s, err := tryStart(t, cfg, o)
 	if err != nil {
 		t.Fatal(err)
 	}

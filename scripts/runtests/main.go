@@ -2,6 +2,7 @@
 //
 //	runtests extended   prints each package that has extended tests, with their names
 //	runtests report     reads "go test -json", and prints failures, skips, counts and the commands that repeat failures
+//	runtests runtime    prints the archive of the runtime for tests in virtual time; it takes -race
 package main
 
 import (
@@ -9,6 +10,8 @@ import (
 	"fmt"
 	"os"
 	"strings"
+
+	"github.com/atollstore/atoll/internal/sim/overlay"
 )
 
 func main() {
@@ -18,8 +21,12 @@ func main() {
 		err = listExtended(os.DirFS("."), os.Stdout)
 	case "report":
 		err = report(os.Stdin, os.Stdout, os.Getenv("CI") != "")
+	case "runtime", "runtime -race":
+		var archive string
+		archive, err = overlay.Runtime([]overlay.Patch{overlay.IdleMutexes}, os.Args[2:]...)
+		fmt.Println(archive)
 	default:
-		err = fmt.Errorf("usage: runtests extended|report")
+		err = fmt.Errorf("usage: runtests extended|report|runtime")
 	}
 	if err != nil {
 		if !errors.Is(err, errFailed) {

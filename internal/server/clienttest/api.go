@@ -11,12 +11,13 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 
 // API connects to the control API as the server's own user.
 func API(t *testing.T, s Server) *api.Client {
 	t.Helper()
-	c, err := api.NewClient("unix:"+s.Socket(), api.Credential{}, nil)
+	c, err := virtualtest.NewAPIClient("unix:"+s.Socket(), api.Credential{}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"testing"
 	"time"
+
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 
 // Timeout bounds every wait. It is long, because no test asserts speed.
@@ -18,7 +20,10 @@ func Eventually(t *testing.T, what string, ok func() bool) {
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for !ok() {
+	for begun := time.Now(); !ok(); {
+		if virtualtest.Active() { // Polls are most of what a long wait costs.
+			time.Sleep(time.Since(begun) / 20)
+		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

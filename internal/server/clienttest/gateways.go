@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/mimei"
 )
 
@@ -22,7 +23,7 @@ func NBDSocket(s Server) string { return filepath.Join(filepath.Dir(s.Socket()),
 // DialNBD opens a volume at a server's gateway.
 func DialNBD(t *testing.T, s Server, name string, contexts ...string) *nbd.Client {
 	t.Helper()
-	c, err := nbd.Dial(t.Context(), nbd.Address{Network: "unix", Addr: NBDSocket(s), Export: name}.String(), nbd.DialOptions{Contexts: contexts})
+	c, err := virtualtest.DialNBD(t.Context(), nbd.Address{Network: "unix", Addr: NBDSocket(s), Export: name}.String(), nbd.DialOptions{Contexts: contexts})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +98,7 @@ func Send(t *testing.T, s Server, user, method, path, body string, headers ...st
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
-	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
+	resp, err := (&http.Transport{DialContext: virtualtest.DialContext, DisableKeepAlives: true}).RoundTrip(r)
 	Succeeds(t)(resp, err)
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusSwitchingProtocols {
@@ -112,7 +113,7 @@ func Send(t *testing.T, s Server, user, method, path, body string, headers ...st
 func DialAttachment(t *testing.T, s Server, name string, at nbd.Attachment) (*nbd.Client, error) {
 	t.Helper()
 	at.Volume = cmp.Or(at.Volume, MediumID(t, s, name))
-	c, err := nbd.Dial(t.Context(), nbd.Address{Network: "unix", Addr: NBDSocket(s), Export: name}.String(), nbd.DialOptions{Attachment: &at})
+	c, err := virtualtest.DialNBD(t.Context(), nbd.Address{Network: "unix", Addr: NBDSocket(s), Export: name}.String(), nbd.DialOptions{Attachment: &at})
 	if err == nil {
 		t.Cleanup(func() { _ = c.Close() })
 	}

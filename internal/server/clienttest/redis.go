@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 
 // Redis is a connection that sends inline commands.
@@ -25,7 +27,7 @@ func NewRedis(t *testing.T, c net.Conn) *Redis {
 // DialRedis connects to a server's Redis gateway.
 func DialRedis(t *testing.T, s Server) *Redis {
 	t.Helper()
-	c, err := net.Dial("tcp", s.RedisAddr())
+	c, err := virtualtest.Dial("tcp", s.RedisAddr())
 	NoError(t, err)
 	return NewRedis(t, c)
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -24,6 +25,10 @@ func Config(t *testing.T, dir string, flags ...string) *server.Config {
 func Start(t *testing.T, cfg *server.Config, o server.Options) *server.Server {
 	t.Helper()
 	o.Log, o.Version = clienttest.Log(t), "test"
+	if virtualtest.Active() {
+		m := virtualtest.MachineFor(cfg.Data, cfg.Listen, cfg.Join)
+		cfg.Etcd, o.Machine = m.Etcd, server.Machine{Net: m.Net, NewPoller: m.NewPoller, Disks: m.Disks, Store: m.Store}
+	}
 	s, err := server.Start(t.Context(), cfg, o)
 	clienttest.NoError(t, err)
 	t.Cleanup(func() { _ = s.Stop() })
