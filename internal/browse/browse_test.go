@@ -16,11 +16,16 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 func TestCopiesOfALostCluster(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testCopiesOfALostCluster)
+}
+
+func testCopiesOfALostCluster(t *testing.T) {
 	const size = 300 << 10
 	dir, ok := t.TempDir(), clienttest.Succeeds(t)
 	lost := newServer(t)
@@ -103,6 +108,10 @@ func TestCopiesOfALostCluster(t *testing.T) {
 
 func TestDamagedCopy(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testDamagedCopy)
+}
+
+func testDamagedCopy(t *testing.T) {
 	dir := t.TempDir()
 	s := newServer(t)
 	addVault(t, s, dir, false)
@@ -125,6 +134,10 @@ func TestDamagedCopy(t *testing.T) {
 
 func TestOnlyOpenCopiesHaveLeases(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testOnlyOpenCopiesHaveLeases)
+}
+
+func testOnlyOpenCopiesHaveLeases(t *testing.T) {
 	dir := t.TempDir()
 	s := newServer(t)
 	addVault(t, s, dir, false)

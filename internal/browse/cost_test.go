@@ -7,11 +7,16 @@ import (
 
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 func TestOneFileReadsLittle(t *testing.T) {
 	tiertest.Extended(t)
+	virtualtest.Run(t, testOneFileReadsLittle)
+}
+
+func testOneFileReadsLittle(t *testing.T) {
 	count, size, percent := 10_000, 1<<10, 30.0
 	if tiertest.FullSize() {
 		count, size, percent = 1_000_000, 1<<10, 1

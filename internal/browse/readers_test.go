@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -51,6 +52,10 @@ func TestReadersOfCopies(t *testing.T) {
 
 func TestRetentionSparesAnOpenCopy(t *testing.T) {
 	tiertest.Extended(t)
+	virtualtest.Run(t, testRetentionSparesAnOpenCopy)
+}
+
+func testRetentionSparesAnOpenCopy(t *testing.T) {
 	dir := t.TempDir()
 	s := newServer(t)
 	addVault(t, s, dir, false)

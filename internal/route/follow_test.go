@@ -18,6 +18,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -86,6 +87,10 @@ func handOver(t *testing.T, name string, from, to *server.Server) error {
 func TestPrimaryFollowsClients(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testPrimaryFollowsClients)
+}
+
+func testPrimaryFollowsClients(t *testing.T) {
 	first, second := followingPair(t)
 	create(t, first, "disk1", "writeback")
 	idle := dialNBD(t, first, "disk1")
@@ -100,6 +105,10 @@ func TestPrimaryFollowsClients(t *testing.T) {
 func TestMovedAndPinnedMediaStay(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testMovedAndPinnedMediaStay)
+}
+
+func testMovedAndPinnedMediaStay(t *testing.T) {
 	first, second := followingPair(t)
 	for _, name := range []string{"moved", "pinned", "control1", "control2"} {
 		create(t, first, name, "writeback")
@@ -127,6 +136,10 @@ func TestMovedAndPinnedMediaStay(t *testing.T) {
 func TestDatabasesFollowSeparately(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testDatabasesFollowSeparately)
+}
+
+func testDatabasesFollowSeparately(t *testing.T) {
 	first, second := followingPair(t)
 	c := dialRedis(t, first)
 	c.Want("+OK", "SET key value")
@@ -150,6 +163,10 @@ func TestDatabasesFollowSeparately(t *testing.T) {
 func TestFollowingAbortsNoTransaction(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testFollowingAbortsNoTransaction)
+}
+
+func testFollowingAbortsNoTransaction(t *testing.T) {
 	from, to := servertest.Pair(t)
 	dialRedis(t, from).Want("+OK", "SET key value")
 	for i, s := range []*server.Server{from, to} {
@@ -172,6 +189,10 @@ func TestFollowingAbortsNoTransaction(t *testing.T) {
 func TestRedisStateKeepsDatabase(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testRedisStateKeepsDatabase)
+}
+
+func testRedisStateKeepsDatabase(t *testing.T) {
 	first, second := servertest.Pair(t)
 	dialRedis(t, first).Want("+OK", "SET key value")
 	c := dialRedis(t, second)

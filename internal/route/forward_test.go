@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/service"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -21,6 +22,10 @@ import (
 // asked; versions are read from any.
 func TestForward(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testForward)
+}
+
+func testForward(t *testing.T) {
 	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), server.Options{})
 	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.APIAddr(), "--token", clienttest.Token(t, first, 0)), server.Options{})
 	defer mustStop(t, first)
@@ -112,6 +117,10 @@ func TestForward(t *testing.T) {
 // A client that waits at one server for a volume that another has open does not
 // keep that server from passing calls on.
 func TestForwardWhileAwaited(t *testing.T) {
+	virtualtest.Run(t, testForwardWhileAwaited)
+}
+
+func testForwardWhileAwaited(t *testing.T) {
 	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), server.Options{})
 	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.APIAddr(), "--token", clienttest.Token(t, first, 0)), server.Options{})
 	defer mustStop(t, first)
@@ -141,6 +150,10 @@ func TestForwardWhileAwaited(t *testing.T) {
 func TestForwardToDead(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testForwardToDead)
+}
+
+func testForwardToDead(t *testing.T) {
 	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), server.Options{})
 	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.APIAddr(), "--token", clienttest.Token(t, first, 0)), server.Options{})
 	defer mustStop(t, first)

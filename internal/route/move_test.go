@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -37,6 +38,10 @@ func (p *pauses) note() {
 // them. No client is disconnected or sees an error, and nothing acknowledged is lost.
 func TestMoveUnderLoad(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testMoveUnderLoad)
+}
+
+func testMoveUnderLoad(t *testing.T) {
 	first, second := servertest.Pair(t)
 	ctx := t.Context()
 	create(t, first, "disk1", "writeback")
@@ -91,6 +96,10 @@ func TestMoveUnderLoad(t *testing.T) {
 	wg.Wait()
 	for i := range 2 {
 		t.Logf("server %d: %d writes, longest pause %v; %d INCRs, longest pause %v", i+1, disks[i].count, disks[i].longest, counts[i].count, counts[i].longest)
+		pause := max(disks[i].longest, counts[i].longest)
+		if pause > virtualtest.Limit(time.Second, patience) {
+			t.Errorf("a client of server %d has waited %v", i+1, pause)
+		}
 	}
 	c := dialNBD(t, second, "disk1")
 	p := make([]byte, atoll.BlockSize)
@@ -111,6 +120,10 @@ func TestMoveUnderLoad(t *testing.T) {
 // the connections that there were, also those that wait in a queue or have begun a
 // transaction.
 func TestStopHandsOver(t *testing.T) {
+	virtualtest.Run(t, testStopHandsOver)
+}
+
+func testStopHandsOver(t *testing.T) {
 	first, second := servertest.Pair(t)
 	ctx := t.Context()
 	create(t, first, "disk1", "writeback")
@@ -158,12 +171,20 @@ func TestStopHandsOver(t *testing.T) {
 			t.Fatalf("from a queue: %q, %v, want %s", line, err, want)
 		}
 	}
-	t.Logf("all went on within %v", time.Since(begun))
+	took := time.Since(begun)
+	t.Logf("all went on within %v", took)
+	if took > virtualtest.Limit(time.Second, patience) { // No lease has to end first.
+		t.Error("that is too slow")
+	}
 }
 
 // When an owner dies, clients of other servers go on only if nothing that was acknowledged
 // is lost with it.
 func TestFollowTheDead(t *testing.T) {
+	virtualtest.Run(t, testFollowTheDead)
+}
+
+func testFollowTheDead(t *testing.T) {
 	first, second := servertest.Pair(t)
 	ctx := t.Context()
 	for _, cache := range []string{"writethrough", "writeback"} {
@@ -191,6 +212,10 @@ func TestFollowTheDead(t *testing.T) {
 // Beside another writer, a write whose answer was lost with its owner is not made again; one that
 // was never sent is.
 func TestWriteAtTheDead(t *testing.T) {
+	virtualtest.Run(t, testWriteAtTheDead)
+}
+
+func testWriteAtTheDead(t *testing.T) {
 	first, second := servertest.Pair(t)
 	ctx := t.Context()
 	follow := func(name string) *nbdfront.FailoverDevice {
@@ -230,6 +255,10 @@ func TestWriteAtTheDead(t *testing.T) {
 func TestMoveRefused(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testMoveRefused)
+}
+
+func testMoveRefused(t *testing.T) {
 	first, second := servertest.Pair(t)
 	c := client(t, first)
 	create(t, first, "disk1", "writeback")

@@ -23,6 +23,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/service"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -33,6 +34,10 @@ type routing struct{ first, second *server.Server }
 func TestRouting(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testRouting)
+}
+
+func testRouting(t *testing.T) {
 	var r routing
 	r.first = servertest.New(t, "--disk", testDir(t), "--redis", "127.0.0.1:0")
 	r.second = servertest.Join(t, r.first, "--redis", "127.0.0.1:0", "--private-metrics")
@@ -115,7 +120,7 @@ func (r routing) withoutMemory(t *testing.T) {
 	ok(r.second.Control().Volume(ctx, "orphan", true))
 	moveTo(t, r.first, "moved", r.second)
 
-	if c, err := nbd.Dial(ctx, nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(r.second), Export: "moved"}.String(), nbd.DialOptions{}); err == nil {
+	if c, err := virtualtest.DialNBD(ctx, nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(r.second), Export: "moved"}.String(), nbd.DialOptions{}); err == nil {
 		t.Error("a new NBD client was admitted", c.Close())
 	}
 	if line, _ := dialRedis(t, r.second).Reader.ReadString('\n'); !strings.HasPrefix(line, "-OOM") {
@@ -132,7 +137,7 @@ func (r routing) privateMetrics(t *testing.T) {
 		dev := open(t, s, name)
 		defer clienttest.Release(s, dev)
 		q, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.APIAddr()+"/metrics", nil)
-		resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(q)
+		resp, err := (&http.Transport{DialContext: virtualtest.DialContext, DisableKeepAlives: true}).RoundTrip(q)
 		succeeds(t)(resp, err)
 		text, err := io.ReadAll(resp.Body)
 		succeeds(t)(nil, errors.Join(err, resp.Body.Close()))
@@ -185,14 +190,14 @@ func (r routing) wordsForKinds(t *testing.T) {
 // frozenServer checks that calls to a server that answers nothing end with its lease.
 func (r routing) frozenServer(t *testing.T) {
 	ctx, ok := t.Context(), succeeds(t)
-	l, err := tls.Listen("tcp", "127.0.0.1:0", r.second.Env().Identity.ServerTLS())
+	l, err := virtualtest.Listen("127.0.0.1:0")
 	ok(l, err)
 	asked := make(chan string, 100)
 	frozen := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
 		asked <- q.URL.Path[strings.LastIndexByte(q.URL.Path, '/')+1:]
 		<-ctx.Done()
 	})}
-	go frozen.Serve(l)
+	go frozen.Serve(tls.NewListener(l, r.second.Env().Identity.ServerTLS()))
 	defer frozen.Close()
 	sess, err := r.first.Env().Catalog.OpenSession(ctx, catalog.Process{Host: "frozen", API: l.Addr().String(), Wire: "frozen", Duty: catalog.Duty{Work: 1 << 20}})
 	ok(sess, err)

@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -42,13 +43,17 @@ func startApart(t *testing.T) *apart {
 func TestUsersAreApart(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testUsersAreApart)
+}
+
+func testUsersAreApart(t *testing.T) {
 	a := startApart(t)
 	t.Run("names", a.names)
 	t.Run("passwords", a.passwords)
 }
 
 func (a *apart) login(t *testing.T, user, password string) *api.Client {
-	c, err := api.NewClient(a.gateway.APIAddr(), api.Credential{User: user, Password: password}, nil)
+	c, err := virtualtest.NewAPIClient(a.gateway.APIAddr(), api.Credential{User: user, Password: password}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -127,11 +128,15 @@ func isTimeout(err error) bool {
 func TestRevokeUser(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testRevokeUser)
+}
+
+func testRevokeUser(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t), "--nbd", freePort(t), "--nbd-auth", "users"), Options{})
 	defer mustStop(t, s)
 	people(t, s)
 	dial := func(conf *tls.Config) (*nbd.Client, error) {
-		return nbd.Dial(t.Context(), "nbds://"+s.NBDAddr()+"/disk", nbd.DialOptions{TLS: conf})
+		return virtualtest.DialNBD(t.Context(), "nbds://"+s.NBDAddr()+"/disk", nbd.DialOptions{TLS: conf})
 	}
 	old := showing(t, s, "alice")
 	conn, err := dial(old)
@@ -161,6 +166,10 @@ func TestRevokeUser(t *testing.T) {
 func TestRevokeToken(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testRevokeToken)
+}
+
+func testRevokeToken(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	text, m := token(t, s, 0), client(t, s).Members
@@ -174,7 +183,7 @@ func TestRevokeToken(t *testing.T) {
 	if _, err := m.RevokeToken(t.Context(), &atollv1.RevokeTokenRequest{Id: r.Tokens[0].Id}); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("once more: %v", err)
 	}
-	_, err = Start(t.Context(), testConfig(t, testDir(t), "--roles", "gateway", "--join", s.cfg.Listen, "--token", text), Options{Log: testLog(t)})
+	_, err = tryStart(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", s.cfg.Listen, "--token", text), Options{})
 	if !errors.Is(err, atoll.ErrDenied) {
 		t.Errorf("join with it: %v", err)
 	}

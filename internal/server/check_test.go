@@ -10,11 +10,16 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 
 // What is in the trash, and what was deleted but is needed by a clone, is checked
 // by its id; it stays what it is, and can be restored.
 func TestCheckGone(t *testing.T) {
+	virtualtest.Run(t, testCheckGone)
+}
+
+func testCheckGone(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	b, c, ctx := s.control, client(t, s), t.Context()

@@ -24,6 +24,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -36,7 +37,6 @@ type classCluster struct {
 
 // newClassCluster starts a server with so many fast nodes, followed by so many slow ones.
 func newClassCluster(t *testing.T, fast, slow int, args ...string) *classCluster {
-	t.Parallel()
 	dir := testDir(t)
 	args = append([]string{"--disk-limit", "256M", "--repair-after", "1s"}, args...)
 	for i := range fast + slow {
@@ -186,6 +186,11 @@ func (c *classCluster) info(name string) *atollv1.Volume {
 // A medium's segments are on its class, follow a change of it, and stay there through a restart. Its clone inherits it.
 func TestClassOfAMedium(t *testing.T) {
 	tiertest.Extended(t)
+	t.Parallel()
+	virtualtest.Run(t, testClassOfAMedium)
+}
+
+func testClassOfAMedium(t *testing.T) {
 	c := newClassCluster(t, 3, 4)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast"}, 6)
 	c.await("v", 18, -1)
@@ -213,6 +218,11 @@ func TestClassOfAMedium(t *testing.T) {
 // Data goes to the cold class at its age and no sooner, also while the medium is closed. The map stays.
 func TestColdClassByAge(t *testing.T) {
 	tiertest.Extended(t)
+	t.Parallel()
+	virtualtest.Run(t, testColdClassByAge)
+}
+
+func testColdClassByAge(t *testing.T) {
 	c := newClassCluster(t, 3, 3, "--repair-after", "1h")
 	c.fill(&atollv1.CreateVolumeRequest{Name: "young", DiskClass: "fast", ColdClass: "slow", ColdAfter: durationpb.New(time.Hour)}, 6)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "old", DiskClass: "fast", ColdClass: "slow", ColdAfter: durationpb.New(time.Second)}, 6)
@@ -247,6 +257,11 @@ func TestColdClassByAge(t *testing.T) {
 // missing, sealed data keeps its replicas.
 func TestColdClassWithErasureCoding(t *testing.T) {
 	tiertest.Extended(t)
+	t.Parallel()
+	virtualtest.Run(t, testColdClassWithErasureCoding)
+}
+
+func testColdClassWithErasureCoding(t *testing.T) {
 	c := newClassCluster(t, 3, 4, "--repair-after", "1h")
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", Redundancy: "ec=2+2"}, 8)
 	recode(t, c.Server, "v")
@@ -273,6 +288,11 @@ func TestColdClassWithErasureCoding(t *testing.T) {
 // Repair stays in the class while it can, then keeps the redundancy in another, and returns.
 func TestRepairByClass(t *testing.T) {
 	tiertest.Extended(t)
+	t.Parallel()
+	virtualtest.Run(t, testRepairByClass)
+}
+
+func testRepairByClass(t *testing.T) {
 	c := newClassCluster(t, 4, 3)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast"}, 4)
 	c.close("v")
@@ -308,6 +328,11 @@ func TestRepairByClass(t *testing.T) {
 // The data of a closed medium leaves nodes that get another class, even all of them.
 func TestRelabelledNodes(t *testing.T) {
 	tiertest.Extended(t)
+	t.Parallel()
+	virtualtest.Run(t, testRelabelledNodes)
+}
+
+func testRelabelledNodes(t *testing.T) {
 	c := newClassCluster(t, 3, 3)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "f", DiskClass: "fast"}, 4)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "s", DiskClass: "slow"}, 4)
@@ -328,6 +353,11 @@ func TestRelabelledNodes(t *testing.T) {
 // A full class refuses its own media by name, and no others. A cold class takes data early instead.
 func TestFullClass(t *testing.T) {
 	tiertest.Extended(t)
+	t.Parallel()
+	virtualtest.Run(t, testFullClass)
+}
+
+func testFullClass(t *testing.T) {
 	c := newClassCluster(t, 3, 9, "--disk-limit", "64M", "--repair-after", "1h")
 	write := func(dev nbd.Device, mib int) error {
 		b := host.Alloc(1 << 20)
@@ -369,6 +399,11 @@ func TestFullClass(t *testing.T) {
 // A file system names its full class too, and programs still get ENOSPC.
 func TestFullClassOfFileSystem(t *testing.T) {
 	tiertest.Extended(t)
+	t.Parallel()
+	virtualtest.Run(t, testFullClassOfFileSystem)
+}
+
+func testFullClassOfFileSystem(t *testing.T) {
 	c := newClassCluster(t, 3, 1, "--disk-limit", "64M", "--repair-after", "1h")
 	_, err := c.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "f", Kind: "fs", DiskClass: "fast"})
 	noError(t, err)
@@ -390,6 +425,11 @@ func TestFullClassOfFileSystem(t *testing.T) {
 
 func TestClassRefusals(t *testing.T) {
 	tiertest.Extended(t)
+	t.Parallel()
+	virtualtest.Run(t, testClassRefusals)
+}
+
+func testClassRefusals(t *testing.T) {
 	c := newClassCluster(t, 2, 3)
 	hour := durationpb.New(time.Hour)
 	for say, r := range map[string]*atollv1.CreateVolumeRequest{
@@ -418,6 +458,10 @@ func TestClassRefusals(t *testing.T) {
 func TestClassesNeedTheFormatLevel(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testClassesNeedTheFormatLevel)
+}
+
+func testClassesNeedTheFormatLevel(t *testing.T) {
 	old := start(t, testConfig(t, testDir(t)), Options{level: catalog.LevelClasses - 1})
 	create(t, old, "v", "")
 	mustStop(t, old)
@@ -449,6 +493,11 @@ func TestClassesNeedTheFormatLevel(t *testing.T) {
 // A restore keeps the classes of its copy where the cluster has them, and otherwise says that it does not.
 func TestRestoreWithClasses(t *testing.T) {
 	tiertest.Extended(t)
+	t.Parallel()
+	virtualtest.Run(t, testRestoreWithClasses)
+}
+
+func testRestoreWithClasses(t *testing.T) {
 	c := newClassCluster(t, 3, 3)
 	b, ctx, must := c.control, t.Context(), succeeds(t)
 	c.fill(&atollv1.CreateVolumeRequest{Name: "v", DiskClass: "fast", ColdClass: "slow", ColdAfter: durationpb.New(time.Hour)}, 2)

@@ -5,12 +5,17 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/health"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 func TestCloneReportsSharedRedundancy(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testCloneReportsSharedRedundancy)
+}
+
+func testCloneReportsSharedRedundancy(t *testing.T) {
 	s, ctx := start(t, testConfig(t, testDir(t)), Options{}), t.Context()
 	b := s.control
 	set := func(name, redundancy, shared string) {

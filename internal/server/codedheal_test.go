@@ -6,6 +6,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -14,6 +15,10 @@ import (
 func TestLostShardsAreRebuilt(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testLostShardsAreRebuilt)
+}
+
+func testLostShardsAreRebuilt(t *testing.T) {
 	s := healing(t)
 	defer mustStop(t, s)
 	b := s.control

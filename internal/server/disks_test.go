@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -16,6 +17,10 @@ import (
 func TestAddDisk(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testAddDisk)
+}
+
+func testAddDisk(t *testing.T) {
 	cfg := testConfig(t, testDir(t))
 	s := start(t, cfg, Options{})
 	disk, home := testDir(t), testDir(t)

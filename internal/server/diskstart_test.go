@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/node"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -86,6 +87,10 @@ func TestStartWithBrokenDisk(t *testing.T) {
 func TestStartWithRemovedDisks(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testStartWithRemovedDisks)
+}
+
+func testStartWithRemovedDisks(t *testing.T) {
 	cfg := ownDisks(t)
 	s := start(t, cfg, Options{})
 	added := []string{testDir(t), testDir(t)}
@@ -116,6 +121,10 @@ func TestStartWithRemovedDisks(t *testing.T) {
 func TestStartWithoutTheReplacedDisk(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testStartWithoutTheReplacedDisk)
+}
+
+func testStartWithoutTheReplacedDisk(t *testing.T) {
 	dir := testDir(t)
 	data := filepath.Join(dir, "data")
 	s := start(t, testConfig(t, data, "--disk", filepath.Join(dir, "a")), Options{})

@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -43,6 +44,10 @@ func nodeIsUp(s *Server, id atoll.NodeID) bool { return s.cat.State().Nodes[id].
 func TestUnmountedDisksAreNotFormatted(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testUnmountedDisksAreNotFormatted)
+}
+
+func testUnmountedDisksAreNotFormatted(t *testing.T) {
 	cfg := ownDisks(t)
 	s := start(t, cfg, Options{})
 	create(t, s, "v", "writethrough")
@@ -84,6 +89,10 @@ func TestUnmountedDisksAreNotFormatted(t *testing.T) {
 func TestVanishedDiskIsReplacedOnRequest(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testVanishedDiskIsReplacedOnRequest)
+}
+
+func testVanishedDiskIsReplacedOnRequest(t *testing.T) {
 	cfg := ownDisks(t)
 	s := start(t, cfg, Options{})
 	eventually(t, "the directory is removed", func() bool { return os.RemoveAll(cfg.Disks[2]) == nil }) // The node creates files meanwhile.
@@ -109,6 +118,10 @@ func TestVanishedDiskIsReplacedOnRequest(t *testing.T) {
 func TestMissingDiskWithoutHistoryStaysUnformatted(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testMissingDiskWithoutHistoryStaysUnformatted)
+}
+
+func testMissingDiskWithoutHistoryStaysUnformatted(t *testing.T) {
 	cfg := ownDisks(t)
 	s := start(t, cfg, Options{})
 	lost := s.disks.History.Nodes[cfg.Disks[2]]

@@ -18,6 +18,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -245,6 +246,10 @@ func (m contested) refusesOthers(holder string) {
 func TestExclusivePairs(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testExclusivePairs)
+}
+
+func testExclusivePairs(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	for _, kind := range []catalog.MediumKind{catalog.KindVolume, catalog.KindFS, catalog.KindDB} {
 		for name, op := range exclusiveOps(kind) {

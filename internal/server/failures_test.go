@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -22,6 +23,10 @@ func problemCodes(s *Server) string {
 func TestStalledVolume(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testStalledVolume)
+}
+
+func testStalledVolume(t *testing.T) {
 	cfg := testConfig(t, testDir(t), "--roles", "controller,gateway")
 	first := start(t, cfg, Options{})
 	cfg = testConfig(t, testDir(t), "--roles", "node", "--disk", testDir(t), "--join", first.cfg.Listen, "--token", token(t, first, 0))

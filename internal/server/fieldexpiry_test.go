@@ -6,6 +6,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -13,6 +14,10 @@ import (
 func TestFieldExpiryFollowsTheFormatLevel(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testFieldExpiryFollowsTheFormatLevel)
+}
+
+func testFieldExpiryFollowsTheFormatLevel(t *testing.T) {
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
 	s := start(t, cfg, Options{level: catalog.LevelFieldExpiry - 1})

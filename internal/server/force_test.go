@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -18,6 +19,10 @@ import (
 // is opened by nobody but an operator, and everything says so.
 func TestRecoverVolume(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testRecoverVolume)
+}
+
+func testRecoverVolume(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t), "--disk", testDir(t), "--disk", testDir(t)), Options{Faults: true})
 	defer mustStop(t, s)
 	b, ctx := s.control, t.Context()

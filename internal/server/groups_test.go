@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -41,6 +42,10 @@ func counted(t *testing.T, s *Server, name string) uint64 {
 // open: a program counts up in one, then in the other.
 func TestGroupAcrossServers(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testGroupAcrossServers)
+}
+
+func testGroupAcrossServers(t *testing.T) {
 	first := start(t, testConfig(t, testDir(t)), Options{})
 	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
 	defer mustStop(t, first)

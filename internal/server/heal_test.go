@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -140,6 +141,10 @@ func verifyAll(t *testing.T, s *Server) {
 func TestLostNodeIsReplaced(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testLostNodeIsReplaced)
+}
+
+func testLostNodeIsReplaced(t *testing.T) {
 	s := healing(t)
 	defer mustStop(t, s)
 	b := s.control
@@ -194,6 +199,10 @@ func TestLostNodeIsReplaced(t *testing.T) {
 func TestDrain(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testDrain)
+}
+
+func testDrain(t *testing.T) {
 	s := healing(t)
 	defer mustStop(t, s)
 	b := s.control
@@ -236,6 +245,10 @@ func TestDrain(t *testing.T) {
 func TestBalance(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testBalance)
+}
+
+func testBalance(t *testing.T) {
 	s := healing(t, "--disk-limit", "256M")
 	defer mustStop(t, s)
 	b := s.control

@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/node"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -90,62 +91,66 @@ func TestReplicasRiseWithNodes(t *testing.T) {
 				tiertest.Extended(t)
 			}
 			t.Parallel()
-			first := start(t, testConfig(t, testDir(t), "--host", "a", "--disk", testDir(t)), Options{})
-			create(t, first, "closed", "writethrough")
-			create(t, first, "open", "writethrough")
-			writeAndClose(t, first, "closed")
-			dev := open(t, first, "open")
-			fill(t, dev, 8, true)
-			if lone {
-				if _, err := first.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "lone", SizeBytes: 64 << 20, Replicas: 1}); err != nil {
-					t.Fatal(err)
-				}
-			}
-			second := joinHost(t, first, "b", "node,gateway")
-			joinHost(t, first, "c", "node")
-			fill(t, dev, 16, true)
-			awaitHealthy(t, first)
-			if st := statusOf(t, first); st.RawReservedBytes == 0 || st.UsableFreeBytes > (st.RawTotalBytes-st.RawUsedBytes-st.RawReservedBytes)/3 {
-				t.Errorf("reserved space counts as usable: %v", st)
-			}
-
-			var list []*atollv1.Volume
-			eventually(t, "the primary answers in time with its figures", func() bool {
-				list, _ = second.control.Media(t.Context(), "", "", 10)
-				return slices.ContainsFunc(list, func(v *atollv1.Volume) bool { return v.Name == "open" && v.MappedBytes != nil })
-			})
-			for _, v := range list {
-				if want := map[bool]int32{true: 1, false: 3}[v.Name == "lone"]; v.Replicas != want {
-					t.Errorf("%s has %d replicas, want %d", v.Name, v.Replicas, want)
-				}
-				if v.Name == "open" && v.GetMappedBytes() != 16<<16 {
-					t.Errorf("another server lists %d bytes in the open volume", v.GetMappedBytes())
-				}
-			}
-			moveDir(t, first.cfg.Disks[0], filepath.Join(testDir(t), "gone"))
-			eventually(t, "node 1 is down", func() bool { return !nodeIsUp(first, 1) })
-			export.Release(dev)
-			for _, name := range []string{"closed", "open"} {
-				rec, err := first.cat.MediumByName(t.Context(), name)
-				if err != nil {
-					t.Fatal(err)
-				}
-				eventually(t, "the leader, which opens media to repair them, has let go", func() bool {
-					if !first.volumes.CloseID(t.Context(), rec.ID) {
-						return false
-					}
-					dev, _, err = openExport(t.Context(), second, name) // This server has nothing in its cache.
-					return !errors.Is(err, atoll.ErrBusy)
-				})
-				if err != nil {
-					t.Fatal(err)
-				}
-				verify(t, dev, 16)
-				export.Release(dev)
-			}
-			mustStop(t, second) // The server stops while it still has nodes to close its media on.
+			virtualtest.Run(t, func(t *testing.T) { testReplicasRise(t, lone) })
 		})
 	}
+}
+
+func testReplicasRise(t *testing.T, lone bool) {
+	first := start(t, testConfig(t, testDir(t), "--host", "a", "--disk", testDir(t)), Options{})
+	create(t, first, "closed", "writethrough")
+	create(t, first, "open", "writethrough")
+	writeAndClose(t, first, "closed")
+	dev := open(t, first, "open")
+	fill(t, dev, 8, true)
+	if lone {
+		if _, err := first.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "lone", SizeBytes: 64 << 20, Replicas: 1}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	second := joinHost(t, first, "b", "node,gateway")
+	joinHost(t, first, "c", "node")
+	fill(t, dev, 16, true)
+	awaitHealthy(t, first)
+	if st := statusOf(t, first); st.RawReservedBytes == 0 || st.UsableFreeBytes > (st.RawTotalBytes-st.RawUsedBytes-st.RawReservedBytes)/3 {
+		t.Errorf("reserved space counts as usable: %v", st)
+	}
+
+	var list []*atollv1.Volume
+	eventually(t, "the primary answers in time with its figures", func() bool {
+		list, _ = second.control.Media(t.Context(), "", "", 10)
+		return slices.ContainsFunc(list, func(v *atollv1.Volume) bool { return v.Name == "open" && v.MappedBytes != nil })
+	})
+	for _, v := range list {
+		if want := map[bool]int32{true: 1, false: 3}[v.Name == "lone"]; v.Replicas != want {
+			t.Errorf("%s has %d replicas, want %d", v.Name, v.Replicas, want)
+		}
+		if v.Name == "open" && v.GetMappedBytes() != 16<<16 {
+			t.Errorf("another server lists %d bytes in the open volume", v.GetMappedBytes())
+		}
+	}
+	moveDir(t, first.cfg.Disks[0], filepath.Join(testDir(t), "gone"))
+	eventually(t, "node 1 is down", func() bool { return !nodeIsUp(first, 1) })
+	export.Release(dev)
+	for _, name := range []string{"closed", "open"} {
+		rec, err := first.cat.MediumByName(t.Context(), name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the leader, which opens media to repair them, has let go", func() bool {
+			if !first.volumes.CloseID(t.Context(), rec.ID) {
+				return false
+			}
+			dev, _, err = openExport(t.Context(), second, name) // This server has nothing in its cache.
+			return !errors.Is(err, atoll.ErrBusy)
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		verify(t, dev, 16)
+		export.Release(dev)
+	}
+	mustStop(t, second) // The server stops while it still has nodes to close its media on.
 }
 
 // A medium that is closed while a node is away gets its missing replica when the node is
@@ -153,6 +158,10 @@ func TestReplicasRiseWithNodes(t *testing.T) {
 func TestClosedMediumIsCompleted(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testClosedMediumIsCompleted)
+}
+
+func testClosedMediumIsCompleted(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{Faults: true})
 	create(t, s, "v", "writethrough")
 	dev := open(t, s, "v")
@@ -219,6 +228,10 @@ func spoil(t *testing.T, s *Server, nodes ...atoll.NodeID) {
 func TestDamageIsShown(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testDamageIsShown)
+}
+
+func testDamageIsShown(t *testing.T) {
 	cfg := testConfig(t, testDir(t), "--trash-keep", "0")
 	s := start(t, cfg, Options{})
 	create(t, s, "secret", "writethrough")

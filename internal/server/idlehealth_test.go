@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -14,6 +15,10 @@ import (
 func TestIdleMediaOnDeadDisk(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testIdleMediaOnDeadDisk)
+}
+
+func testIdleMediaOnDeadDisk(t *testing.T) {
 	cfg := testConfig(t, testDir(t))
 	s := start(t, cfg, Options{Faults: true})
 	if st := statusOf(t, s); st.RawUsedBytes-st.RawOtherBytes > 1<<20 || st.ServersTotal != 1 {

@@ -10,12 +10,17 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 func TestOrdinaryInput(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testOrdinaryInput)
+}
+
+func testOrdinaryInput(t *testing.T) {
 	const site = "https://app.example"
 	cfg := testConfig(t, testDir(t), "--webdav-origins", site)
 	cfg.Redis = "127.0.0.1:0"
@@ -79,7 +84,7 @@ func TestOrdinaryInput(t *testing.T) {
 			if c.user != "" {
 				r.SetBasicAuth(c.user, c.user[:1])
 			}
-			resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
+			resp, err := (&http.Transport{DialContext: virtualtest.DialContext, DisableKeepAlives: true}).RoundTrip(r)
 			noError(t, err)
 			resp.Body.Close()
 			h := resp.Header

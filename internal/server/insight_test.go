@@ -18,6 +18,7 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -31,6 +32,10 @@ type insight struct {
 func TestInsight(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testInsight)
+}
+
+func testInsight(t *testing.T) {
 	c := &insight{}
 	for i := range c.servers {
 		c.dirs[i], c.args[i] = testDir(t), []string{"--disk", testDir(t), "--host", fmt.Sprint("h", i), "--redis", "127.0.0.1:0", "--replicas", "3"}
@@ -55,7 +60,7 @@ func (c *insight) start(t *testing.T, i int, more ...string) {
 }
 
 func (c *insight) asAnn(t *testing.T, i int) *api.Client {
-	ann, err := api.NewClient(c.servers[i].APIAddr(), api.Credential{User: "ann", Password: "a long password"}, nil)
+	ann, err := virtualtest.NewAPIClient(c.servers[i].APIAddr(), api.Credential{User: "ann", Password: "a long password"}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +145,7 @@ func (c *insight) clients(t *testing.T) {
 	wantClients(t, c.asAnn(t, 2), "anns", "redis h1", "redis h2")
 
 	for i, export := range []string{"disk@1", "disk", "disk"} {
-		conn, err := nbd.Dial(ctx, c.servers[i].nbd.URLs(catalog.Medium{}, export, false)[0], nbd.DialOptions{})
+		conn, err := virtualtest.DialNBD(ctx, c.servers[i].nbd.URLs(catalog.Medium{}, export, false)[0], nbd.DialOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

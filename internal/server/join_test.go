@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/pki"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -21,7 +22,7 @@ func dialAPI(t *testing.T, addr, credential string) *api.Client {
 	if len(credential) > 71 {
 		conf = pki.PinnedTLS(credential[7:71], nil)
 	}
-	c, err := api.NewClient(addr, api.Credential{Token: credential}, conf)
+	c, err := virtualtest.NewAPIClient(addr, api.Credential{Token: credential}, conf)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,10 +6,15 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/crypt/crypttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 
 func TestServerCatchesUpWithRotation(t *testing.T) {
 	t.Parallel()
+	virtualtest.Run(t, testServerCatchesUpWithRotation)
+}
+
+func testServerCatchesUpWithRotation(t *testing.T) {
 	file := writeKeys(t, filepath.Join(testDir(t), "key"), "old")
 	s := start(t, testConfig(t, testDir(t), "--key-file", file), Options{})
 	e, err := s.cat.Encryption(t.Context())

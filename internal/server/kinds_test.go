@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/service"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -59,6 +60,10 @@ func addUp(ctx context.Context, s *Server, name string, times int) error {
 // and found again after a restart.
 func TestDatabaseVersions(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testDatabaseVersions)
+}
+
+func testDatabaseVersions(t *testing.T) {
 	dir := testDir(t)
 	s := start(t, testConfig(t, dir), Options{})
 	b, ctx := s.control, t.Context()
@@ -124,6 +129,10 @@ func TestDatabaseVersions(t *testing.T) {
 
 // What is not a volume is not served as one.
 func TestKindRefusals(t *testing.T) {
+	virtualtest.Run(t, testKindRefusals)
+}
+
+func testKindRefusals(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	b, ctx := s.control, t.Context()
@@ -158,6 +167,10 @@ func TestKindRefusals(t *testing.T) {
 func TestDatabaseDiff(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testDatabaseDiff)
+}
+
+func testDatabaseDiff(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	b, ctx := s.control, t.Context()

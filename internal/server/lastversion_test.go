@@ -5,12 +5,17 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 func TestCopiesAndClonesLeaveLastAlone(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testCopiesAndClonesLeaveLastAlone)
+}
+
+func testCopiesAndClonesLeaveLastAlone(t *testing.T) {
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
 	s := start(t, cfg, Options{})

@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -23,6 +24,10 @@ func listsProblem(s *Server, code string) bool {
 func TestRollingUpgrade(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testRollingUpgrade)
+}
+
+func testRollingUpgrade(t *testing.T) {
 	first := start(t, testConfig(t, testDir(t)), Options{level: 1})
 	join := []string{"--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)}
 	second := start(t, testConfig(t, testDir(t), join...), Options{level: 1})
@@ -58,8 +63,7 @@ func TestRollingUpgrade(t *testing.T) {
 			t.Fatalf("finalize at level %d: %v, %v; %v", previous, r, err, first.monitor.Health())
 		}
 	}
-	o := Options{level: 1, Log: testLog(t), Version: "test"}
-	if s, err := Start(t.Context(), second.cfg, o); !errors.Is(err, atoll.ErrVersion) {
+	if s, err := tryStart(t, second.cfg, Options{level: 1}); !errors.Is(err, atoll.ErrVersion) {
 		t.Errorf("an old program: %v", err)
 		if err == nil {
 			mustStop(t, s)

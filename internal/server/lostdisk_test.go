@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -26,6 +27,10 @@ func killNodes(t *testing.T, s *Server, ids ...atoll.NodeID) {
 func TestDeadDiskWithEmptyCopysetLeaves(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testDeadDiskWithEmptyCopysetLeaves)
+}
+
+func testDeadDiskWithEmptyCopysetLeaves(t *testing.T) {
 	s, ctx := codedServer(t, 5), t.Context()
 	succeeds(t)(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "v", SizeBytes: 1 << 20, Redundancy: "replicas=1"}))
 	succeeds(t)(s.cat.EnsureCopyset(ctx, []atoll.NodeID{1}))
@@ -39,6 +44,10 @@ func TestDeadDiskWithEmptyCopysetLeaves(t *testing.T) {
 func TestDisksDeclaredLost(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testDisksDeclaredLost)
+}
+
+func testDisksDeclaredLost(t *testing.T) {
 	for _, redundancy := range []string{"replicas=1", "replicas=3", "ec=2+1"} {
 		t.Run(redundancy, func(t *testing.T) {
 			t.Parallel()

@@ -2,7 +2,6 @@ package server
 
 import (
 	"io"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	mediasettings "github.com/atollstore/atoll/internal/settings"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -97,6 +97,10 @@ func (k threeKinds) waitsUntil(letter string, release func()) {
 func TestWritesWaitForMinReplicas(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testWritesWaitForMinReplicas)
+}
+
+func testWritesWaitForMinReplicas(t *testing.T) {
 	ctx := t.Context()
 	first, second := pair(t, Options{})
 	cfg := testConfig(t, testDir(t), "--roles", "node", "--disk", testDir(t), "--join", first.cfg.Listen, "--token", token(t, first, 0))
@@ -145,7 +149,7 @@ func TestWritesWaitForMinReplicas(t *testing.T) {
 	// Writes that wait do not hold up a stop.
 	setAll(2)
 	succeeds(t)(io.WriteString(media.database(), "SET key e\r\n"))
-	upload, err := net.Dial("tcp", first.APIAddr())
+	upload, err := virtualtest.Dial("tcp", first.APIAddr())
 	noError(t, err)
 	defer upload.Close()
 	succeeds(t)(io.WriteString(upload, "PUT /fs/fs/file HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nAuthorization: Bearer "+first.home.Token+"\r\n\r\ne"))
@@ -161,6 +165,10 @@ func TestWritesWaitForMinReplicas(t *testing.T) {
 func TestMinReplicasIsValidated(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testMinReplicasIsValidated)
+}
+
+func testMinReplicasIsValidated(t *testing.T) {
 	ctx, cfg := t.Context(), testConfig(t, testDir(t), "--redis", "none")
 	mustStop(t, start(t, cfg, Options{level: catalog.LevelMinReplicas - 1}))
 	s := start(t, cfg, Options{})

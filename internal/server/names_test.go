@@ -17,12 +17,17 @@ import (
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/quota"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // The tree, the trash, users and limits, as the API shows them.
 func TestNames(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testNames)
+}
+
+func testNames(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t), "--nbd", "127.0.0.1:0"), Options{})
 	defer mustStop(t, s)
 	c := client(t, s)

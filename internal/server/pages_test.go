@@ -13,11 +13,16 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	mediasettings "github.com/atollstore/atoll/internal/settings"
 )
 
 // Raw pages of a file system go into a new and into an existing one. Clients see only whole versions.
 func TestRawPages(t *testing.T) {
+	virtualtest.Run(t, testRawPages)
+}
+
+func testRawPages(t *testing.T) {
 	ctx, ok := t.Context(), succeeds(t)
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	visit := func(name string, fn func(*fs.Client) error) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -21,6 +22,10 @@ import (
 func TestQuota(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testQuota)
+}
+
+func testQuota(t *testing.T) {
 	ctx := t.Context()
 	s := start(t, testConfig(t, t.TempDir()), Options{})
 	c := client(t, s)
@@ -106,6 +111,10 @@ func TestQuota(t *testing.T) {
 func TestFullDatabase(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testFullDatabase)
+}
+
+func testFullDatabase(t *testing.T) {
 	s := start(t, testConfig(t, t.TempDir(), "--redis", freePort(t)), Options{})
 	c := client(t, s)
 	ctx := t.Context()

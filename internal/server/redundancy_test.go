@@ -18,6 +18,7 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -97,6 +98,10 @@ func (s *Server) raw(t *testing.T, id atoll.MediumID) (sum int64) {
 // reads right without two of its six nodes; the policy changes while it is in use.
 func TestCodedVolume(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testCodedVolume)
+}
+
+func testCodedVolume(t *testing.T) {
 	s := codedServer(t, 6)
 	defer mustStop(t, s)
 	b := s.control
@@ -157,6 +162,10 @@ func TestCodedVolume(t *testing.T) {
 
 // What cannot be is refused.
 func TestRedundancyRefusals(t *testing.T) {
+	virtualtest.Run(t, testRedundancyRefusals)
+}
+
+func testRedundancyRefusals(t *testing.T) {
 	s := codedServer(t, 3)
 	defer mustStop(t, s)
 	b := s.control

@@ -7,6 +7,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/stream"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -16,6 +17,10 @@ import (
 func TestRefusedReplicaNeedsNoNewPrimary(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testRefusedReplicaNeedsNoNewPrimary)
+}
+
+func testRefusedReplicaNeedsNoNewPrimary(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{Demo: true})
 	for _, name := range []string{"live", "overwritten"} {
 		create(t, s, name, "writethrough")

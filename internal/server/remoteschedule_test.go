@@ -6,6 +6,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -13,6 +14,10 @@ import (
 func TestRemoteSchedulesShareAnInstant(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testRemoteSchedulesShareAnInstant)
+}
+
+func testRemoteSchedulesShareAnInstant(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	b, ctx, must := s.control, t.Context(), clienttest.Succeeds(t)

@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -18,6 +19,10 @@ import (
 func TestRemovalBesideBriefUse(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testRemovalBesideBriefUse)
+}
+
+func testRemovalBesideBriefUse(t *testing.T) {
 	s, ctx := start(t, testConfig(t, testDir(t)), Options{}), t.Context()
 	for i := range 20 {
 		name := fmt.Sprint("disk", i)
@@ -52,6 +57,10 @@ func TestRemovalBesideBriefUse(t *testing.T) {
 // the whole scrape.
 func TestMetricsOfTrashedNamesake(t *testing.T) {
 	t.Parallel()
+	virtualtest.Run(t, testMetricsOfTrashedNamesake)
+}
+
+func testMetricsOfTrashedNamesake(t *testing.T) {
 	s, ctx := start(t, testConfig(t, testDir(t)), Options{}), t.Context()
 	create(t, s, "disk", "")
 	_, err := s.control.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "disk"})

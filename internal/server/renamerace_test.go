@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/route"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -17,6 +18,10 @@ import (
 func TestOpenDuringRename(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testOpenDuringRename)
+}
+
+func testOpenDuringRename(t *testing.T) {
 	s, ctx, ok := start(t, testConfig(t, testDir(t)), Options{}), t.Context(), succeeds(t)
 	const newSize = 1 << 20
 	for _, name := range []string{"renamed", "replaced"} {
@@ -27,7 +32,7 @@ func TestOpenDuringRename(t *testing.T) {
 		resume := s.volumes.DelayOpening(old.ID)
 		var client sync.WaitGroup
 		client.Go(func() {
-			c, err := nbd.Dial(ctx, nbd.Address{Network: "unix", Addr: s.nbdSocket(), Export: name}.String(), nbd.DialOptions{})
+			c, err := virtualtest.DialNBD(ctx, nbd.Address{Network: "unix", Addr: s.nbdSocket(), Export: name}.String(), nbd.DialOptions{})
 			if err != nil {
 				t.Errorf("%s: %v", name, err)
 				return

@@ -8,6 +8,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/health"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -15,6 +16,10 @@ import (
 func TestUnusedCodesAreForgotten(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testUnusedCodesAreForgotten)
+}
+
+func testUnusedCodesAreForgotten(t *testing.T) {
 	s := codedServer(t, 4)
 	defer mustStop(t, s)
 	b, ctx := s.control, t.Context()
@@ -70,6 +75,10 @@ func TestUnusedCodesAreForgotten(t *testing.T) {
 func TestReplicasFollowTheLeader(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testReplicasFollowTheLeader)
+}
+
+func testReplicasFollowTheLeader(t *testing.T) {
 	first := start(t, testConfig(t, testDir(t), "--host", "a", "--disk", testDir(t), "--replicas", "1"), Options{})
 	defer mustStop(t, first)
 	second := start(t, testConfig(t, testDir(t), "--host", "b", "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})

@@ -10,12 +10,13 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 func loginAt(t *testing.T, s *Server, user, password string) *api.Client {
 	t.Helper()
-	c, err := api.NewClient(s.APIAddr(), api.Credential{User: user, Password: password}, nil)
+	c, err := virtualtest.NewAPIClient(s.APIAddr(), api.Credential{User: user, Password: password}, nil)
 	noError(t, err)
 	t.Cleanup(c.Close)
 	return c

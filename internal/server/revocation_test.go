@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -33,7 +34,7 @@ type connectedUser struct {
 }
 
 func dialNBDUntilCleanup(t *testing.T, uri string, conf *tls.Config) (*nbd.Client, error) {
-	c, err := nbd.Dial(t.Context(), uri, nbd.DialOptions{TLS: conf})
+	c, err := virtualtest.DialNBD(t.Context(), uri, nbd.DialOptions{TLS: conf})
 	if err == nil {
 		t.Cleanup(func() { _ = c.Close() })
 	}
@@ -114,6 +115,10 @@ func (u connectedUser) awaitLogout(t *testing.T) {
 func TestAccessEnds(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testAccessEnds)
+}
+
+func testAccessEnds(t *testing.T) {
 	serve := func(args ...string) *Server {
 		cfg := testConfig(t, testDir(t), append(args, "--nbd", freePort(t), "--nbd-auth", "users", "--redis-auth", "users", "--memory", "512M")...)
 		cfg.Redis = "127.0.0.1:0"
@@ -137,7 +142,7 @@ func TestAccessEnds(t *testing.T) {
 		noError(t, err)
 		var session struct{ Token string }
 		noError(t, errors.Join(json.NewDecoder(reply.Body).Decode(&session), reply.Body.Close()))
-		console, err := api.NewClient(gateway.APIAddr(), api.Credential{Token: session.Token}, nil)
+		console, err := virtualtest.NewAPIClient(gateway.APIAddr(), api.Credential{Token: session.Token}, nil)
 		noError(t, err)
 		defer console.Close()
 		succeeds(t)(console.Users.ListUsers(ctx, &atollv1.ListUsersRequest{}))
@@ -195,6 +200,10 @@ func TestAccessEnds(t *testing.T) {
 func TestRedisLoginOnLoopback(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testRedisLoginOnLoopback)
+}
+
+func testRedisLoginOnLoopback(t *testing.T) {
 	cfg := testConfig(t, testDir(t), "--nbd", freePort(t))
 	cfg.Redis = "127.0.0.1:0"
 	s := start(t, cfg, Options{})

@@ -13,12 +13,17 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // Who may make which call. Each request is about things of alice, whom the first
 // column is about; the second is about bob.
 func TestRights(t *testing.T) {
+	virtualtest.Run(t, testRights)
+}
+
+func testRights(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	id := people(t, s)
@@ -217,12 +222,16 @@ func TestRights(t *testing.T) {
 // show.
 func TestLogin(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testLogin)
+}
+
+func testLogin(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	people(t, s)
 	ctx := t.Context()
 	as := func(cred api.Credential) *api.Client {
-		c, err := api.NewClient(s.APIAddr(), cred, nil)
+		c, err := virtualtest.NewAPIClient(s.APIAddr(), cred, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -244,7 +253,7 @@ func TestLogin(t *testing.T) {
 			t.Errorf("credential %+v: %v", cred, err)
 		}
 	}
-	local, err := api.NewClient("unix:"+s.Socket(), api.Credential{User: "bob", Password: "b"}, nil)
+	local, err := virtualtest.NewAPIClient("unix:"+s.Socket(), api.Credential{User: "bob", Password: "b"}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -329,6 +338,10 @@ func TestLogin(t *testing.T) {
 // The owner of a volume does not learn the names of other users' clones of it.
 func TestOthersClonesAreHidden(t *testing.T) {
 	t.Parallel()
+	virtualtest.Run(t, testOthersClonesAreHidden)
+}
+
+func testOthersClonesAreHidden(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	b, ctx := s.control, t.Context()
 	ok := succeeds(t)

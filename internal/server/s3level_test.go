@@ -10,9 +10,14 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 
 func TestS3WaitsForFinalization(t *testing.T) {
+	virtualtest.Run(t, testS3WaitsForFinalization)
+}
+
+func testS3WaitsForFinalization(t *testing.T) {
 	cfg := testConfig(t, testDir(t))
 	mustStop(t, start(t, cfg, Options{level: catalog.LevelS3 - 1}))
 	s := start(t, cfg, Options{})

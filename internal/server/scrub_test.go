@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -17,6 +18,10 @@ import (
 func TestScrubRepairs(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testScrubRepairs)
+}
+
+func testScrubRepairs(t *testing.T) {
 	s := healing(t, "--scrub-every", "100ms", "--scrub-rate", "1G")
 	defer mustStop(t, s)
 	b := s.control
@@ -72,15 +77,23 @@ func TestScrubRepairs(t *testing.T) {
 func TestSlowNodeIsTold(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testSlowNodeIsTold)
+}
+
+func testSlowNodeIsTold(t *testing.T) {
 	s := healing(t)
 	defer mustStop(t, s)
 	b := s.control
-	stop := loaded(t, s)
-	defer stop()
+	create(t, s, "busy", "writethrough")
+	dev := open(t, s, "busy")
+	defer export.Release(dev)
 	if _, err := b.Inject(t.Context(), 2, "slow", 200*time.Millisecond); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "told", func() bool {
+		for i := range int64(32) { // Only small requests count for a node's latency.
+			put(t, dev, i<<15, 32<<10, 1)
+		}
 		st, err := b.Status(t.Context())
 		return err == nil && slices.ContainsFunc(st.Notes, func(n string) bool { return strings.Contains(n, "node 2 ") && strings.Contains(n, "elsewhere") })
 	})

@@ -21,6 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -125,6 +126,10 @@ func takeAway(t *testing.T, s *Server, name string) {
 // Volumes are shared by their users, closed when idle, go on when the session was lost
 // and nobody took them over, and are opened anew when somebody did.
 func TestVolumesShareCloseReopen(t *testing.T) {
+	virtualtest.Run(t, testVolumesShareCloseReopen)
+}
+
+func testVolumesShareCloseReopen(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	create(t, s, "disk1", "writethrough")
@@ -194,6 +199,10 @@ func TestVolumesShareCloseReopen(t *testing.T) {
 // A volume that is opened again while it is being closed is not taken from under
 // the one that closes: what that holds in memory would be lost.
 func TestVolumesReopenWhileClosing(t *testing.T) {
+	virtualtest.Run(t, testVolumesReopenWhileClosing)
+}
+
+func testVolumesReopenWhileClosing(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	create(t, s, "disk1", "writeback")
@@ -224,6 +233,10 @@ func TestVolumesReopenWhileClosing(t *testing.T) {
 
 // What the API refuses about volumes.
 func TestVolumeRefusals(t *testing.T) {
+	virtualtest.Run(t, testVolumeRefusals)
+}
+
+func testVolumeRefusals(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	b := s.control
@@ -273,6 +286,10 @@ func TestVolumeRefusals(t *testing.T) {
 
 // The addresses of a volume are quoted as URLs must be.
 func TestVolumeURLs(t *testing.T) {
+	virtualtest.Run(t, testVolumeURLs)
+}
+
+func testVolumeURLs(t *testing.T) {
 	dir := filepath.Join(testDir(t), "a b&c")
 	s := start(t, testConfig(t, dir, "--nbd", "127.0.0.1:0"), Options{})
 	defer mustStop(t, s)
@@ -293,6 +310,10 @@ func TestVolumeURLs(t *testing.T) {
 // found by neither afterwards.
 func TestCheckRepairs(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testCheckRepairs)
+}
+
+func testCheckRepairs(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{Demo: true})
 	defer mustStop(t, s)
 	b := s.control

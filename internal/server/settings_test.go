@@ -5,10 +5,15 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 
 // The calls that create, clone, set and show go by the declarations of package settings.
 func TestSettingsOfClones(t *testing.T) {
+	virtualtest.Run(t, testSettingsOfClones)
+}
+
+func testSettingsOfClones(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	c, ctx := client(t, s), t.Context()

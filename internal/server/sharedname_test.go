@@ -7,6 +7,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -62,6 +63,10 @@ func TestCertificateHasTheNamesOfS3(t *testing.T) {
 func TestSharedNameOnExistingCluster(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testSharedNameOnExistingCluster)
+}
+
+func testSharedNameOnExistingCluster(t *testing.T) {
 	first := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, first)
 	cfg := testConfig(t, testDir(t), "--roles", "gateway", "--nbd", clienttest.FreePort(t), "--join", first.cfg.Listen, "--token", token(t, first, 0))

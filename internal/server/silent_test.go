@@ -6,6 +6,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -13,6 +14,10 @@ import (
 func TestSilentNode(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testSilentNode)
+}
+
+func testSilentNode(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{Demo: true})
 	defer mustStop(t, s)
 	b := s.control

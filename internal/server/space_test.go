@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -17,6 +18,10 @@ import (
 func TestWriterGetsSpaceOfClosedVolume(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testWriterGetsSpaceOfClosedVolume)
+}
+
+func testWriterGetsSpaceOfClosedVolume(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t), "--disk-limit", "96M"), Options{}) // Users get 72 MiB.
 	defer mustStop(t, s)
 	ctx := t.Context()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -13,6 +14,10 @@ import (
 func TestStalledDrainSaysWhy(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testStalledDrainSaysWhy)
+}
+
+func testStalledDrainSaysWhy(t *testing.T) {
 	cfg, ctx := ownDisks(t), t.Context()
 	cfg.TrashKeep = 0
 	s := start(t, cfg, Options{})

@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -21,6 +22,10 @@ const stopLimit = time.Minute
 func TestStopPausedNodes(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testStopPausedNodes)
+}
+
+func testStopPausedNodes(t *testing.T) {
 	for _, w := range []struct {
 		fault  string
 		paused int
@@ -43,7 +48,7 @@ func TestStopPausedNodes(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			_ = dev.Write(ctx, nil, make([]byte, 4096), 40<<20, false)
 			cancel()
-			stop(t, s, stopLimit)
+			stop(t, s, virtualtest.Limit(10*time.Second, stopLimit))
 			s = start(t, testConfig(t, dir), Options{})
 			dev = open(t, s, "disk1")
 			verify(t, dev, 20)

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -20,6 +21,10 @@ import (
 // kinds that such races have, and what is left is sound and can be read anywhere.
 func TestStorm(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testStorm)
+}
+
+func testStorm(t *testing.T) {
 	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), Options{})
 	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
 	defer mustStop(t, first)
@@ -34,7 +39,7 @@ func TestStorm(t *testing.T) {
 			for time.Now().Before(end) {
 				begun := time.Now()
 				what, err := w.step(ctx)
-				if took := time.Since(begun); took > stormLimit {
+				if took := time.Since(begun); took > virtualtest.Limit(15*time.Second, stormLimit) {
 					t.Errorf("worker %d: %s took %v: %v", i, what, took, err)
 				}
 				if !allowed(err) {

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -30,6 +31,10 @@ func keptMedia(t *testing.T, c *api.Client) []*atollv1.KeptMedium {
 func TestDeletedParentKeepsWhatClonesNeed(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testDeletedParentKeepsWhatClonesNeed)
+}
+
+func testDeletedParentKeepsWhatClonesNeed(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{Demo: true})
 	defer mustStop(t, s)
 	c := client(t, s)
@@ -145,6 +150,10 @@ func holds(t *testing.T, s *Server, rec catalog.Medium, versions int, bytes int6
 func TestCareForClosedVolumes(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testCareForClosedVolumes)
+}
+
+func testCareForClosedVolumes(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	create(t, s, "disk", "writethrough")

@@ -6,6 +6,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -13,6 +14,10 @@ import (
 func TestTexts(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testTexts)
+}
+
+func testTexts(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	c := client(t, s)
@@ -56,6 +61,10 @@ func TestTexts(t *testing.T) {
 func TestClosedVolumesTellNoZeros(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testClosedVolumesTellNoZeros)
+}
+
+func testClosedVolumesTellNoZeros(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	c := client(t, s)
@@ -81,6 +90,10 @@ func TestClosedVolumesTellNoZeros(t *testing.T) {
 func TestStartedStays(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testStartedStays)
+}
+
+func testStartedStays(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	first := s.session()

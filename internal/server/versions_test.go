@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/service"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -27,6 +28,10 @@ import (
 // restored, deleted.
 func TestVersions(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testVersions)
+}
+
+func testVersions(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t), "--nbd", "127.0.0.1:0"), Options{})
 	defer mustStop(t, s)
 	c := client(t, s)
@@ -164,6 +169,10 @@ func changes(t *testing.T, s *Server, c *api.Client, one, two *atollv1.Version) 
 // parents that go before their clones.
 func TestClones(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testClones)
+}
+
+func testClones(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	c := client(t, s)
@@ -264,6 +273,10 @@ func TestClones(t *testing.T) {
 // by silence and by a restart.
 func TestImports(t *testing.T) {
 	tiertest.Standard(t)
+	virtualtest.Run(t, testImports)
+}
+
+func testImports(t *testing.T) {
 	dir := testDir(t)
 	s := start(t, testConfig(t, dir), Options{})
 	c := client(t, s)
@@ -414,6 +427,10 @@ func committed(t *testing.T, s *Server) {
 func TestVersionsSessionLost(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testVersionsSessionLost)
+}
+
+func testVersionsSessionLost(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	c := client(t, s)
@@ -459,6 +476,10 @@ func TestVersionsSessionLost(t *testing.T) {
 // An import is taken back while its client still writes, over the real protocol:
 // nothing of what it sent lands after that.
 func TestImportAbortUnderWrites(t *testing.T) {
+	virtualtest.Run(t, testImportAbortUnderWrites)
+}
+
+func testImportAbortUnderWrites(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	c := client(t, s)
@@ -473,7 +494,7 @@ func TestImportAbortUnderWrites(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		importer, err := nbd.Open(ctx, im.Urls[0], 2, nbd.DialOptions{})
+		importer, err := nbd.Open(ctx, im.Urls[0], 2, nbd.DialOptions{DialContext: virtualtest.DialContext})
 		if err != nil {
 			t.Fatal(err)
 		}

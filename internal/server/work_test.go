@@ -7,11 +7,16 @@ import (
 
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/maintenance"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 
 // A server with much to do opens nothing that another can, and gives up one medium when
 // that lasts, but not soon another.
 func TestBusyServer(t *testing.T) {
+	virtualtest.Run(t, testBusyServer)
+}
+
+func testBusyServer(t *testing.T) {
 	first, second := pair(t, Options{weighEvery: time.Hour})
 	ctx := t.Context()
 	tell := func(s *Server, work int64) {

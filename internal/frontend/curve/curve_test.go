@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -23,6 +24,10 @@ func TestMain(m *testing.M) { clienttest.Main(m) }
 func TestOwnerKeepsWithinLimits(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testOwnerKeepsWithinLimits)
+}
+
+func testOwnerKeepsWithinLimits(t *testing.T) {
 	primary := servertest.New(t)
 	gateway := servertest.Join(t, primary)
 	clienttest.CreateUsers(t, primary)
@@ -60,9 +65,13 @@ func TestOwnerKeepsWithinLimits(t *testing.T) {
 // Unix socket.
 func TestSettings(t *testing.T) {
 	t.Parallel()
+	virtualtest.Run(t, testSettings)
+}
+
+func testSettings(t *testing.T) {
 	s := servertest.New(t, "--curve-auth", "strict", "--curve-root-password", "secret", "--curve-sizes", "any")
 	clienttest.Succeeds(t)(s.Control().CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "alice", Password: "a"}))
-	tcp, err := api.NewClient("http://"+s.APIAddr(), api.Credential{}, nil)
+	tcp, err := virtualtest.NewAPIClient("http://"+s.APIAddr(), api.Credential{}, nil)
 	clienttest.NoError(t, err)
 	defer tcp.Close()
 	socket := clienttest.API(t, s)

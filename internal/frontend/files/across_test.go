@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -17,6 +18,10 @@ import (
 func TestCopyAndMoveBetweenPrimaries(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testCopyAndMoveBetweenPrimaries)
+}
+
+func testCopyAndMoveBetweenPrimaries(t *testing.T) {
 	a, ok := startCluster(t), succeeds(t)
 	source, leave := a.plant(t, "f", "alice")
 	defer leave()

@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -16,6 +17,10 @@ import (
 func TestBatchesFollowThePrimary(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testBatchesFollowThePrimary)
+}
+
+func testBatchesFollowThePrimary(t *testing.T) {
 	first, second := servertest.Pair(t)
 	create(t, first, "deep", "writethrough")
 	c := dialNBD(t, first, "deep")

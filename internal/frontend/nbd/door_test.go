@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/pki"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 
 // Over NBD a user reaches what it owns, by its certificate, and nothing else.
@@ -104,12 +105,16 @@ func TestDoorCertificates(t *testing.T) {
 // Whoever may use a volume by the API gets an address that opens it, for a time, and
 // only it.
 func TestDoorKeys(t *testing.T) {
+	virtualtest.Run(t, testDoorKeys)
+}
+
+func testDoorKeys(t *testing.T) {
 	s := servertest.New(t, "--nbd", clienttest.FreePort(t), "--nbd-auth", "users")
 	defer mustStop(t, s)
 	clienttest.CreateUsers(t, s)
 	b, ctx := s.Control(), t.Context()
 	as := func(user, password string) *api.Client {
-		c, err := api.NewClient(s.APIAddr(), api.Credential{User: user, Password: password}, nil)
+		c, err := virtualtest.NewAPIClient(s.APIAddr(), api.Credential{User: user, Password: password}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -129,7 +134,7 @@ func TestDoorKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	try := func(a nbd.Address) error {
-		c, err := nbd.Dial(ctx, a.String(), nbd.DialOptions{})
+		c, err := virtualtest.DialNBD(ctx, a.String(), nbd.DialOptions{})
 		if err != nil {
 			if _, key, _ := strings.Cut(a.Export, "@@"); key != "" && strings.Contains(err.Error(), key) {
 				t.Errorf("the error tells the key: %v", err)
@@ -213,11 +218,15 @@ func TestDoorKeys(t *testing.T) {
 // On loopback everyone is served, as long as nothing else is said; a key in a name
 // does no harm there.
 func TestDoorOpen(t *testing.T) {
+	virtualtest.Run(t, testDoorOpen)
+}
+
+func testDoorOpen(t *testing.T) {
 	s := servertest.New(t, "--nbd", clienttest.FreePort(t))
 	defer mustStop(t, s)
 	create(t, s, "disk1", "")
 	for _, export := range []string{"disk1", "disk1@@" + strings.Repeat("a", auth.KeyText), ""} {
-		c, err := nbd.Dial(t.Context(), nbd.Address{Network: "tcp", Addr: s.NBDAddr(), Export: export}.String(), nbd.DialOptions{})
+		c, err := virtualtest.DialNBD(t.Context(), nbd.Address{Network: "tcp", Addr: s.NBDAddr(), Export: export}.String(), nbd.DialOptions{})
 		if err != nil {
 			t.Errorf("%q: %v", export, err)
 			continue

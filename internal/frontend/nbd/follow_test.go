@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -24,6 +25,10 @@ func remoteDevice(t *testing.T, gateway, primary *server.Server, name string) *n
 func TestFailoverDeviceRetries(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testFailoverDeviceRetries)
+}
+
+func testFailoverDeviceRetries(t *testing.T) {
 	first, second := servertest.Pair(t)
 	ctx := t.Context()
 	read := func(t *testing.T, f *nbdfront.FailoverDevice, want string) {

@@ -11,11 +11,16 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 
 // A volume is used at both gateways at once, whichever opened it. When its owner stops,
 // clients of the other go on.
 func TestRelayNBD(t *testing.T) {
+	virtualtest.Run(t, testRelayNBD)
+}
+
+func testRelayNBD(t *testing.T) {
 	first := servertest.New(t, "--disk", clienttest.Dir(t))
 	second := servertest.Join(t, first)
 	ctx := t.Context()
@@ -53,7 +58,7 @@ func TestRelayNBD(t *testing.T) {
 		t.Errorf("features %+v, at the other gateway %+v", f, g)
 	}
 	want(t, far.WriteAt(ctx, got, far.Size(), false), atoll.ErrNoSpace)
-	_, err = nbd.Dial(ctx, nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(first), Export: "disk1@@import"}.String(), nbd.DialOptions{})
+	_, err = virtualtest.DialNBD(ctx, nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(first), Export: "disk1@@import"}.String(), nbd.DialOptions{})
 	want(t, err, atoll.ErrNotExist)
 	if err != nil && !strings.Contains(err.Error(), `import to volume`) && !strings.Contains(err.Error(), `volume "disk1"`) {
 		t.Errorf("the owner's words were lost: %v", err)
@@ -79,13 +84,17 @@ func TestRelayNBD(t *testing.T) {
 // Clients who come to all gateways at once, for a volume that nobody has open, are all
 // served, by one owner.
 func TestRelayRace(t *testing.T) {
+	virtualtest.Run(t, testRelayRace)
+}
+
+func testRelayRace(t *testing.T) {
 	first := servertest.New(t, "--disk", clienttest.Dir(t))
 	second := servertest.Join(t, first)
 	create(t, first, "disk1", "writeback")
 	var wg sync.WaitGroup
 	for _, s := range []*server.Server{first, second, first, second} {
 		wg.Go(func() {
-			c, err := nbd.Dial(t.Context(), nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(s), Export: "disk1"}.String(), nbd.DialOptions{})
+			c, err := virtualtest.DialNBD(t.Context(), nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(s), Export: "disk1"}.String(), nbd.DialOptions{})
 			if err != nil {
 				t.Error(err)
 				return

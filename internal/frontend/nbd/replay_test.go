@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -34,6 +35,10 @@ type replayCluster struct{ gateway, other, primary *server.Server }
 func TestGatewayReplays(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testGatewayReplays)
+}
+
+func testGatewayReplays(t *testing.T) {
 	var r replayCluster
 	r.gateway, r.primary = servertest.Pair(t)
 	r.other = servertest.Join(t, r.gateway)

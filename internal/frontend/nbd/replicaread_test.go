@@ -18,6 +18,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -69,6 +70,10 @@ func (s *replicaSetup) awaitLocalRead(c *nbd.Client) {
 func TestReadsFromLocalReplica(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testReadsFromLocalReplica)
+}
+
+func testReadsFromLocalReplica(t *testing.T) {
 	s := newReplicaSetup(t)
 	c, control := clienttest.DialNBD(t, s.gateway, "disk1"), clienttest.API(t, s.primary)
 	s.awaitLocalRead(c)
@@ -91,6 +96,10 @@ func TestReadsFromLocalReplica(t *testing.T) {
 func TestEncryptedReadsAreForwarded(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testEncryptedReadsAreForwarded)
+}
+
+func testEncryptedReadsAreForwarded(t *testing.T) {
 	s := newReplicaSetup(t, "--key-file", clienttest.WriteKeys(t, filepath.Join(t.TempDir(), "keys"), "first"))
 	if s.read(clienttest.DialNBD(t, s.gateway, "disk1")) {
 		t.Error("the gateway has read an encrypted replica")
@@ -100,6 +109,10 @@ func TestEncryptedReadsAreForwarded(t *testing.T) {
 func TestLocationsAreGuarded(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testLocationsAreGuarded)
+}
+
+func testLocationsAreGuarded(t *testing.T) {
 	s := newReplicaSetup(t)
 	c, err := clienttest.DialAttachment(t, s.gateway, "disk1", nbd.Attachment{ID: atoll.UUID{1}, Generation: 1})
 	clienttest.NoError(t, err)

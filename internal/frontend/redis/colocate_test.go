@@ -6,6 +6,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -13,6 +14,10 @@ import (
 func TestTransactionColocatesDatabases(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testTransactionColocatesDatabases)
+}
+
+func testTransactionColocatesDatabases(t *testing.T) {
 	first, second := servertest.Pair(t)
 	c := dialRedis(t, first)
 	c.want("+OK", "SET key zero")

@@ -5,12 +5,17 @@ import (
 
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 func TestCopyBetweenPrimaries(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testCopyBetweenPrimaries)
+}
+
+func testCopyBetweenPrimaries(t *testing.T) {
 	first, second := servertest.Pair(t)
 	target := clienttest.DialRedis(t, second)
 	target.Want("+OK", "SELECT 1")

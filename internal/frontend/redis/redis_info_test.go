@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -41,6 +42,10 @@ func (c *redisClient) wantKeyspace(want string) {
 func TestRedisInfoLetsDatabasesClose(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testRedisInfoLetsDatabasesClose)
+}
+
+func testRedisInfoLetsDatabasesClose(t *testing.T) {
 	cfg := testConfig(t, testDir(t), "--disk", testDir(t))
 	cfg.Redis = "127.0.0.1:0"
 	first := start(t, cfg, server.Options{})

@@ -21,6 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -92,7 +93,7 @@ func (c redisCall) do(ctx context.Context, r *redis.Client) (int, error) {
 
 // redisHistory is what clients have done.
 type redisHistory struct {
-	begun  time.Time
+	events atomic.Int64 // This orders calls and returns, which can share an instant of virtual time.
 	stop   atomic.Bool
 	writes atomic.Bool // and no reads are to begin
 	done   [4]atomic.Int64
@@ -101,14 +102,14 @@ type redisHistory struct {
 
 // client sends calls until the end, on a new connection after an error.
 func (h *redisHistory) client(ctx context.Context, id int, addr string) {
-	r := redis.NewClient(&redis.Options{Addr: addr, MaxRetries: -1, ReadTimeout: patience, PoolSize: 1})
+	r := redis.NewClient(&redis.Options{Dialer: virtualtest.DialContext, Addr: addr, MaxRetries: -1, ReadTimeout: patience, PoolSize: 1})
 	defer r.Close()
 	for !h.stop.Load() {
-		op := porcupine.Operation{ClientId: id, Call: int64(time.Since(h.begun))}
+		op := porcupine.Operation{ClientId: id, Call: h.events.Add(1)}
 		c := redisCall{kind: rand.IntN(len(redisCalls)), write: rand.IntN(2) == 0 || h.writes.Load()}
 		c.multi = rand.IntN(3) == 0 || c.kind == len(redisCalls)-1 // SADD does not count
 		n, err := c.do(ctx, r)
-		op.Input, op.Output, op.Return = c, n, int64(time.Since(h.begun))
+		op.Input, op.Output, op.Return = c, n, h.events.Add(1)
 		if err != nil {
 			op.Output, op.Return = nil, math.MaxInt64
 			time.Sleep(50 * time.Millisecond) // each makes the check longer
@@ -134,9 +135,13 @@ func (h *redisHistory) goesOn(t *testing.T) {
 func TestRedisLinearizable(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testRedisLinearizable)
+}
+
+func testRedisLinearizable(t *testing.T) {
 	first, second := servertest.Pair(t)
 	dialRedis(t, first).want("+OK", "SET there 1")
-	h := &redisHistory{begun: time.Now()}
+	h := &redisHistory{}
 	var wg sync.WaitGroup
 	end := func() { h.stop.Store(true); wg.Wait() }
 	defer end()

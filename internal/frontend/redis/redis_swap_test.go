@@ -26,6 +26,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -76,6 +77,10 @@ func dialDatabase(t *testing.T, s *server.Server, number int) *redisClient {
 func TestSwapDatabases(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testSwapDatabases)
+}
+
+func testSwapDatabases(t *testing.T) {
 	first, second := servertest.Pair(t)
 	defer mustStop(t, second)
 	servers := []*server.Server{first, second}
@@ -148,6 +153,10 @@ func TestSwapDatabases(t *testing.T) {
 // A gateway that has looked a name up before a swap does not get the medium under it afterwards.
 func TestSwapOvertakesLookup(t *testing.T) {
 	t.Parallel()
+	virtualtest.Run(t, testSwapOvertakesLookup)
+}
+
+func testSwapOvertakesLookup(t *testing.T) {
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
 	s, ctx := start(t, cfg, server.Options{}), t.Context()
@@ -175,6 +184,10 @@ func databaseRequest(name string) route.Request {
 // A swap that is called off before the databases are closed is not done.
 func TestSwapCalledOff(t *testing.T) {
 	t.Parallel()
+	virtualtest.Run(t, testSwapCalledOff)
+}
+
+func testSwapCalledOff(t *testing.T) {
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
 	s := start(t, cfg, server.Options{})
@@ -223,23 +236,28 @@ var swappedCounters = porcupine.Model{
 func TestSwapLinearizable(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testSwapLinearizable)
+}
+
+func testSwapLinearizable(t *testing.T) {
 	first, second := servertest.Pair(t)
 	defer mustStop(t, second)
-	servers, ctx, begun := []*server.Server{first, second}, t.Context(), time.Now()
+	servers, ctx := []*server.Server{first, second}, t.Context()
 	for n := range 3 {
 		dialDatabase(t, servers[n%2], n).want("+OK", fmt.Sprint("SET n ", n*1e6))
 	}
 	var mu sync.Mutex
 	var history []porcupine.Operation
+	var events atomic.Int64 // This orders calls and returns, which can share an instant of virtual time.
 	do := func(r *redis.Client, c swapCall) (done bool) {
-		op := porcupine.Operation{Input: c, Call: int64(time.Since(begun))}
+		op := porcupine.Operation{Input: c, Call: events.Add(1)}
 		var err error
 		if c.command == "SWAPDB" {
 			err = r.Do(ctx, c.command, c.db, c.other).Err()
 		} else {
 			op.Output, err = r.Do(ctx, c.command, "n").Int()
 		}
-		op.Return = int64(time.Since(begun))
+		op.Return = events.Add(1)
 		if err != nil {
 			if !strings.HasPrefix(err.Error(), "TRYAGAIN") { // TRYAGAIN means that nothing was done.
 				t.Errorf("%v: %v", c, err)
@@ -253,7 +271,7 @@ func TestSwapLinearizable(t *testing.T) {
 		return true
 	}
 	dial := func(s *server.Server, n int) *redis.Client {
-		r := redis.NewClient(&redis.Options{Addr: s.RedisAddr(), DB: n, MaxRetries: -1, ReadTimeout: patience, PoolSize: 1})
+		r := redis.NewClient(&redis.Options{Dialer: virtualtest.DialContext, Addr: s.RedisAddr(), DB: n, MaxRetries: -1, ReadTimeout: patience, PoolSize: 1})
 		t.Cleanup(func() { r.Close() })
 		return r
 	}
@@ -294,6 +312,10 @@ func TestSwapLinearizable(t *testing.T) {
 func TestSwapRefused(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testSwapRefused)
+}
+
+func testSwapRefused(t *testing.T) {
 	first, second := servertest.Pair(t)
 	defer mustStop(t, second)
 	ctx, c := t.Context(), dialRedis(t, first)
@@ -354,6 +376,10 @@ func TestSwapRefused(t *testing.T) {
 // Each user swaps only their own databases.
 func TestSwapKeepsUsersApart(t *testing.T) {
 	t.Parallel()
+	virtualtest.Run(t, testSwapKeepsUsersApart)
+}
+
+func testSwapKeepsUsersApart(t *testing.T) {
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "0.0.0.0:0" // This address requires logins.
 	s, ctx := start(t, cfg, server.Options{}), t.Context()
@@ -383,6 +409,10 @@ func TestSwapKeepsUsersApart(t *testing.T) {
 // A swap gives no respite from a quota that is used up.
 func TestSwapKeepsQuota(t *testing.T) {
 	t.Parallel()
+	virtualtest.Run(t, testSwapKeepsQuota)
+}
+
+func testSwapKeepsQuota(t *testing.T) {
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
 	s := start(t, cfg, server.Options{})

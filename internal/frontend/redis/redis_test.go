@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -32,6 +33,10 @@ func (c *redisClient) want(reply, command string) {
 // A client of Redis makes a database by writing to it, reads its versions, sees a
 // restore at once, and finds everything after a restart.
 func TestRedisDoor(t *testing.T) {
+	virtualtest.Run(t, testRedisDoor)
+}
+
+func testRedisDoor(t *testing.T) {
 	dir := testDir(t)
 	cfg := testConfig(t, dir)
 	cfg.Redis = "127.0.0.1:0"
@@ -131,6 +136,10 @@ func TestRelayRedis(t *testing.T) {
 func TestDatabaseIsDeletedAfterItsClientLeft(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testDatabaseIsDeletedAfterItsClientLeft)
+}
+
+func testDatabaseIsDeletedAfterItsClientLeft(t *testing.T) {
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
 	s := start(t, cfg, server.Options{})
@@ -158,6 +167,10 @@ func TestDatabaseIsDeletedAfterItsClientLeft(t *testing.T) {
 // Messages and keyspace events reach subscribers at another server than the publisher's.
 func TestRedisMessagesCrossServers(t *testing.T) {
 	t.Parallel()
+	virtualtest.Run(t, testRedisMessagesCrossServers)
+}
+
+func testRedisMessagesCrossServers(t *testing.T) {
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
 	first := start(t, cfg, server.Options{})

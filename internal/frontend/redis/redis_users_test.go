@@ -8,6 +8,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -15,11 +16,11 @@ import (
 func dialRedisTLS(t *testing.T, s *server.Server) *redisClient {
 	t.Helper()
 	_, port, _ := net.SplitHostPort(s.RedisAddr())
-	c, err := tls.Dial("tcp", "127.0.0.1:"+port, &tls.Config{InsecureSkipVerify: true})
+	c, err := virtualtest.Dial("tcp", "127.0.0.1:"+port)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &redisClient{clienttest.NewRedis(t, c)}
+	return &redisClient{clienttest.NewRedis(t, tls.Client(c, &tls.Config{InsecureSkipVerify: true}))}
 }
 
 // Beyond loopback clients of Redis speak TLS and are users of Atoll, each with databases of its
@@ -27,6 +28,10 @@ func dialRedisTLS(t *testing.T, s *server.Server) *redisClient {
 func TestRedisUsers(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testRedisUsers)
+}
+
+func testRedisUsers(t *testing.T) {
 	cfg := testConfig(t, testDir(t), "--disk", testDir(t))
 	cfg.Redis = "0.0.0.0:0"
 	first := start(t, cfg, server.Options{})

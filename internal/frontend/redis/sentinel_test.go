@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -91,7 +92,7 @@ func dialMaster(t *testing.T, master string) *redisClient {
 	t.Helper()
 	var conn net.Conn
 	eventually(t, "a listener at "+master, func() bool {
-		conn, _ = net.Dial("tcp", strings.Replace(master, " ", ":", 1))
+		conn, _ = virtualtest.Dial("tcp", strings.Replace(master, " ", ":", 1))
 		return conn != nil
 	})
 	return &redisClient{clienttest.NewRedis(t, conn)}
@@ -101,6 +102,10 @@ func dialMaster(t *testing.T, master string) *redisClient {
 func TestSentinelPortKeepsItsName(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testSentinelPortKeepsItsName)
+}
+
+func testSentinelPortKeepsItsName(t *testing.T) {
 	cfg := sentinelConfig(t, unusedPorts(t, 2), "--disk", testDir(t))
 	s := start(t, cfg, server.Options{})
 	createNamed(t, s, "old", "")
@@ -130,6 +135,10 @@ func TestSentinelPortKeepsItsName(t *testing.T) {
 func TestSentinelReusesPorts(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testSentinelReusesPorts)
+}
+
+func testSentinelReusesPorts(t *testing.T) {
 	s := start(t, sentinelConfig(t, unusedPorts(t, 3), "--disk", testDir(t)), server.Options{})
 	c, addr := dialRedis(t, s), map[string]string{}
 	for _, name := range []string{"kept", "a", "b"} {
@@ -168,6 +177,10 @@ func TestSentinelReusesPorts(t *testing.T) {
 func TestMoveRepeatsNoCommandOfGoRedis(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testMoveRepeatsNoCommandOfGoRedis)
+}
+
+func testMoveRepeatsNoCommandOfGoRedis(t *testing.T) {
 	from := start(t, sentinelConfig(t, unusedPorts(t, 2), "--disk", testDir(t)), server.Options{})
 	to := start(t, sentinelConfig(t, unusedPorts(t, 2), clienttest.GatewayFlags(t, from)...), server.Options{})
 	createNamed(t, from, "jobs", "")
@@ -176,7 +189,7 @@ func TestMoveRepeatsNoCommandOfGoRedis(t *testing.T) {
 		eventually(t, "the other Sentinel", func() bool { return c.flat("SENTINEL sentinels jobs") != "*0" })
 	}
 	moveTo(t, from, "jobs", from)
-	client := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "jobs", SentinelAddrs: []string{from.RedisAddr()}, ReadTimeout: patience, MaxRetries: 20})
+	client := redis.NewFailoverClient(&redis.FailoverOptions{Dialer: virtualtest.DialContext, MasterName: "jobs", SentinelAddrs: []string{from.RedisAddr()}, ReadTimeout: patience, MaxRetries: 20})
 	defer client.Close()
 	var done atomic.Bool
 	var calls atomic.Int64
@@ -209,6 +222,10 @@ func TestMoveRepeatsNoCommandOfGoRedis(t *testing.T) {
 func TestSentinel(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testSentinel)
+}
+
+func testSentinel(t *testing.T) {
 	ports := unusedPorts(t, 15)
 	first := start(t, sentinelConfig(t, ports, "--disk", testDir(t)), server.Options{})
 	second := start(t, sentinelConfig(t, ports, clienttest.GatewayFlags(t, first)...), server.Options{})

@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -275,6 +276,10 @@ func (c *cluster) existing(t *testing.T, b client) {
 func TestWrappedSecrets(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testWrappedSecrets)
+}
+
+func testWrappedSecrets(t *testing.T) {
 	keyFile := clienttest.WriteKeys(t, filepath.Join(clienttest.Dir(t), "keys"), "first")
 	c := startCluster(t, "--key-file", keyFile)
 	stored := func() string {

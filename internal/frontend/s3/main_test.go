@@ -23,6 +23,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 
 func TestMain(m *testing.M) { clienttest.Main(m) }
@@ -30,6 +31,15 @@ func TestMain(m *testing.M) { clienttest.Main(m) }
 const region = "us-east-1"
 
 var noError = clienttest.NoError
+
+var httpClient = &http.Client{Transport: newTransport()}
+
+// newTransport is http.DefaultTransport on the test's network.
+func newTransport() *http.Transport {
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.DialContext = virtualtest.DialContext
+	return transport
+}
 
 // cluster has a server with all disks, and a gateway. Alice's client uses the gateway.
 type cluster struct {
@@ -123,7 +133,7 @@ func (c client) sign(r *http.Request) *http.Request {
 }
 
 func send(r *http.Request) (response, error) {
-	resp, err := http.DefaultClient.Do(r)
+	resp, err := httpClient.Do(r)
 	if err != nil {
 		return response{}, err
 	}

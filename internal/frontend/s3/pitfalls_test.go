@@ -22,6 +22,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -29,6 +30,10 @@ import (
 func TestProtocol(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
+	virtualtest.Run(t, testProtocol)
+}
+
+func testProtocol(t *testing.T) {
 	c := startCluster(t)
 	for name, test := range map[string]func(*cluster, *testing.T, client){
 		"key-order": (*cluster).keyOrder, "key-and-prefix": (*cluster).keyAndPrefix, "no-paths": (*cluster).noPaths,
@@ -147,7 +152,7 @@ func (b client) begin(key, content string, header ...string) (finish func(whole 
 	body, feed := io.Pipe()
 	r.Body, r.GetBody = body, nil
 	done := make(chan response, 1)
-	transport := &http.Transport{ExpectContinueTimeout: clienttest.Timeout, DisableKeepAlives: true}
+	transport := &http.Transport{DialContext: virtualtest.DialContext, ExpectContinueTimeout: clienttest.Timeout, DisableKeepAlives: true}
 	go func() {
 		resp, err := transport.RoundTrip(r)
 		if err != nil {
@@ -184,7 +189,7 @@ func (c *cluster) lateConditions(t *testing.T, b client) {
 func (c *cluster) wholeObjects(t *testing.T, b client) {
 	old := strings.Repeat("old ", 4<<20) // This is more than the sockets hold.
 	b.want(200, "PUT", "k", old)
-	reading, err := http.DefaultClient.Do(b.sign(b.request("GET", "k", "")))
+	reading, err := httpClient.Do(b.sign(b.request("GET", "k", "")))
 	noError(t, err)
 	defer reading.Body.Close()
 	broken := b.begin("new/dir/k", old[:1<<20])
@@ -285,7 +290,7 @@ func (hasher) Close()                {}
 
 // library returns another project's client. Over TLS it sends unsigned chunks, and otherwise signed ones.
 func (b client) library(c *cluster, secure bool) *minio.Core {
-	transport := &http.Transport{TLSClientConfig: c.gateway.Env().Identity.ClientTLS("")}
+	transport := &http.Transport{DialContext: virtualtest.DialContext, TLSClientConfig: c.gateway.Env().Identity.ClientTLS("")}
 	b.t.Cleanup(transport.CloseIdleConnections)
 	core, err := minio.NewCore(b.addr, &minio.Options{
 		Creds: credentials.NewStaticV4(b.id, b.secret, ""), Region: region, Secure: secure, Transport: transport, TrailingHeaders: true, MaxRetries: 1,

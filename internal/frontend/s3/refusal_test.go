@@ -7,6 +7,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -14,6 +15,10 @@ import (
 func TestRefusalsEndForwardedUploads(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testRefusalsEndForwardedUploads)
+}
+
+func testRefusalsEndForwardedUploads(t *testing.T) {
 	c := startCluster(t)
 	b, content := c.bucket(t, "small"), string(make([]byte, 32<<20))
 	putLarge := func() string {
@@ -46,6 +51,10 @@ func TestRefusalsEndForwardedUploads(t *testing.T) {
 func TestRevocationEndsForwardedUpload(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testRevocationEndsForwardedUpload)
+}
+
+func testRevocationEndsForwardedUpload(t *testing.T) {
 	c := startCluster(t)
 	b := c.bucket(t, "uploads")
 	doomed := b.as(c.newKey(t, &atollv1.CreateAccessKeyRequest{User: "alice"}))

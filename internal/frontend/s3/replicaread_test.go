@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -38,6 +39,10 @@ func (c *cluster) fromReplicas(t *testing.T, during func()) int {
 func TestLargeReadsAtAnotherServer(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testLargeReadsAtAnotherServer)
+}
+
+func testLargeReadsAtAnotherServer(t *testing.T) {
 	c := startCluster(t)
 	c.primary, c.gateway = c.gateway, c.primary // The gateway has the only replica.
 	c.alice = c.alice.at(c.gateway)
@@ -78,7 +83,7 @@ func TestLargeReadsAtAnotherServer(t *testing.T) {
 
 	// The object is larger than the sockets' buffers, so the gateway still needs pieces after each change.
 	across := func(change func()) (string, error) {
-		fresh := &http.Transport{DisableKeepAlives: true} // The buffer of a used connection may have grown.
+		fresh := &http.Transport{DialContext: virtualtest.DialContext, DisableKeepAlives: true} // The buffer of a used connection may have grown.
 		resp, err := fresh.RoundTrip(b.sign(b.request("GET", "k", "")))
 		noError(t, err)
 		defer resp.Body.Close()

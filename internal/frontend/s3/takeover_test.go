@@ -7,13 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/anishathalye/porcupine"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -65,16 +65,20 @@ func (b client) run(in call) (outcome, error) {
 func TestConditionalWritesAreLinearizable(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
+	virtualtest.Run(t, testConditionalWritesAreLinearizable)
+}
+
+func testConditionalWritesAreLinearizable(t *testing.T) {
 	c := startCluster(t)
 	b, servers := c.bucket(t, "register"), []*server.Server{c.primary, c.gateway}
 	var (
 		mu      sync.Mutex
 		history []porcupine.Operation
+		events  atomic.Int64 // This orders calls and returns, which can share an instant of virtual time.
 		swaps   atomic.Int64
 		stop    atomic.Bool
 		wg      sync.WaitGroup
 	)
-	begun := time.Now()
 	for id := range 4 {
 		wg.Go(func() {
 			seen := ""
@@ -83,9 +87,9 @@ func TestConditionalWritesAreLinearizable(t *testing.T) {
 				if rand.IntN(2) == 0 {
 					in = call{seen, fmt.Sprint(id, "-", n)}
 				}
-				op := porcupine.Operation{ClientId: id, Input: in, Call: int64(time.Since(begun))}
+				op := porcupine.Operation{ClientId: id, Input: in, Call: events.Add(1)}
 				out, err := b.at(servers[id%2]).run(in)
-				switch op.Output, op.Return = out, int64(time.Since(begun)); {
+				switch op.Output, op.Return = out, events.Add(1); {
 				case err != nil:
 					t.Errorf("read: %v", err)
 					return
