@@ -91,6 +91,8 @@ type reclaimer struct {
 	force     atomic.Bool  // a checkpoint is wanted, however short the log
 	forced    atomic.Int64 // nanoseconds of the clock, when one last was
 
+	warned atomic.Int64 // A failed compaction was last logged at this time, in nanoseconds of the clock.
+
 	mu struct {
 		sync.Mutex
 		busy []atoll.Ordinal // segments that are being compacted
@@ -102,6 +104,12 @@ func (r *reclaimer) init() {
 	r.discards = time.NewTimer(discardDelay)
 	r.discards.Stop()
 	r.delay.init()
+}
+
+// mayWarn returns true once a minute at most. On a full disk, compactions fail many times a second for hours.
+func (r *reclaimer) mayWarn() bool {
+	last, now := r.warned.Load(), time.Now().UnixNano()
+	return now-last >= int64(time.Minute) && r.warned.CompareAndSwap(last, now)
 }
 
 // stock tells how much space there is, beside what there should be.
@@ -348,7 +356,9 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 	took := time.Since(begun)
 	switch {
 	case err != nil && ctx.Err() == nil:
-		v.log.WarnContext(ctx, "segment not compacted; retrying", "seg", victim.Ordinal, "err", err)
+		if v.reclaim.mayWarn() {
+			v.log.WarnContext(ctx, "segment not compacted; retrying", "seg", victim.Ordinal, "err", err)
+		}
 		return hardRest
 	case hurry:
 		return 0
