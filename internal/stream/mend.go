@@ -166,7 +166,7 @@ func (n *Nodes) mended(ctx context.Context, seg atoll.SegmentID, length atoll.Bl
 	n.countMended(sum.Repaired, left)
 	if left > 0 {
 		r := after.Damaged[0]
-		return sum, fmt.Errorf("%d blocks are damaged, the first at %d, and no other copy has them: %w", left, r.Block, atoll.ErrCorrupt)
+		return sum, fmt.Errorf("%d blocks are damaged, the first at %d, and were not repaired (no other replica has them, or the disk takes no writes): %w", left, r.Block, atoll.ErrCorrupt)
 	}
 	n.log.Info("copy repaired", "seg", seg, "node", id, "len", sum.Repaired)
 	return sum, nil

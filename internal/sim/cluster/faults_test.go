@@ -40,6 +40,7 @@ var faults = append([]fault{
 	{"disk stall", oneDisk((*disk).occupy)},
 	{"slow disk", oneDisk(func(d *disk, length time.Duration) { hold(&d.slow, length) })},
 	{"unmounted disk", oneDisk(func(d *disk, length time.Duration) {
+		d.machine.w.diskVanished = true
 		d.load(d.files.Clone())
 		hold(&d.unmounted, length)
 	})},

@@ -37,6 +37,7 @@ func (w *world) checkRecovery() {
 	w.deleteUnknownMedia()
 	w.within(w.plan.recovery, "the cluster becomes healthy", func() error { return errors.Join(w.alignClones(), w.verifyAfterReadErrors(), w.healthy()) })
 	w.logf("the cluster is healthy")
+	w.diskVanished = false
 	concurrently(w.media, func(m *medium) {
 		m.checkMounts()
 		m.checkContents()

@@ -309,7 +309,7 @@ func maintain(w *world, _ *medium) error {
 
 func verify(w *world, m *medium) error {
 	r, err := call(w, w.api().Volumes.CheckVolume, &atollv1.CheckVolumeRequest{Name: m.name, ReadAll: true})
-	if len(r.GetProblems()) > 0 && len(r.Unchecked) == 0 {
+	if len(r.GetProblems()) > 0 && len(r.Unchecked) == 0 && !w.diskVanished {
 		w.failf("verify finds damage in %s: %q", m.name, r.Problems)
 	}
 	return err

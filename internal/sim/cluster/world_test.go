@@ -40,6 +40,7 @@ type world struct {
 	media             []*medium
 	s3Key, s3Secret   string
 	keys              []string // These are the names of the cluster keys, the newest first.
+	diskVanished      bool     // A disk was unmounted since the cluster was last healthy, so its replicas may seem damaged.
 	keyStreams        crypttest.Ledger
 	lastChange        time.Time // A fault or an operator's action began or ended then.
 	lastID, lastEvent int64
