@@ -109,7 +109,7 @@ func (o outcome) check(t *testing.T) {
 }
 
 // fixedSeeds are quick, and cover most features and faults between them.
-var fixedSeeds = []uint64{17, 13, 25, 9, 10, 12, 14, 24, 43}
+var fixedSeeds = []uint64{1, 13, 22, 2, 3, 7, 9, 11, 17, 19}
 
 func TestFixedSeeds(t *testing.T) {
 	tiertest.Standard(t)
