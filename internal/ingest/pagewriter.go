@@ -129,7 +129,7 @@ func (w *PageWriter) begin(ctx context.Context, opts WriteOptions) error {
 	}
 	// What was discarded may have used up a quota.
 	if err = o.Volume().AwaitFreed(ctx); err == nil {
-		_, err = quota.Of(o).Recount(ctx, o.Medium().Info())
+		_, err = quota.Of(o).Recount(ctx)
 	}
 	return err
 }

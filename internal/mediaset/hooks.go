@@ -3,8 +3,6 @@ package mediaset
 import (
 	"context"
 	"time"
-
-	"github.com/atollstore/atoll/internal/catalog"
 )
 
 // Packages above this one keep their state of an open medium behind these interfaces. The set makes
@@ -14,8 +12,8 @@ import (
 type Quota interface {
 	// Space returns the quota and how much of it is left. Both are huge if there is no quota.
 	Space() (total, free int64)
-	// Recount applies the quotas of rec and of its owner, and returns the medium's usage.
-	Recount(ctx context.Context, rec catalog.Medium) (used int64, err error)
+	// Recount applies the current quotas of the medium and of its owner, and returns the medium's usage.
+	Recount(ctx context.Context) (used int64, err error)
 	// NotifyEngine tells the current engine whether the quota is used up.
 	NotifyEngine()
 	// Closed is called after the volume has closed with err, unless the medium was lost or handed over.

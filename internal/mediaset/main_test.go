@@ -24,17 +24,17 @@ import (
 // hooks stands for the packages above this one. It has no quota and no clients, and counts calls.
 type hooks struct{ opened, closed, disconnects atomic.Int64 }
 
-func (*hooks) Space() (total, free int64)                             { return math.MaxInt64 / 2, math.MaxInt64 / 2 }
-func (*hooks) Recount(context.Context, catalog.Medium) (int64, error) { return 0, nil }
-func (*hooks) NotifyEngine()                                          {}
-func (*hooks) Closed(context.Context, error)                          {}
-func (*hooks) Clients(context.Context) int                            { return 0 }
-func (*hooks) IfDetached(_ context.Context, fn func() error) error    { return fn() }
-func (*hooks) Change(_ context.Context, fn func() error) error        { return fn() }
-func (*hooks) AwaitReplay(context.Context)                            {}
-func (h *hooks) Disconnect()                                          { h.disconnects.Add(1) }
-func (h *hooks) Opened(*Handle, time.Duration)                        { h.opened.Add(1) }
-func (h *hooks) Closing(*Handle)                                      { h.closed.Add(1) }
+func (*hooks) Space() (total, free int64)                          { return math.MaxInt64 / 2, math.MaxInt64 / 2 }
+func (*hooks) Recount(context.Context) (int64, error)              { return 0, nil }
+func (*hooks) NotifyEngine()                                       {}
+func (*hooks) Closed(context.Context, error)                       {}
+func (*hooks) Clients(context.Context) int                         { return 0 }
+func (*hooks) IfDetached(_ context.Context, fn func() error) error { return fn() }
+func (*hooks) Change(_ context.Context, fn func() error) error     { return fn() }
+func (*hooks) AwaitReplay(context.Context)                         {}
+func (h *hooks) Disconnect()                                       { h.disconnects.Add(1) }
+func (h *hooks) Opened(*Handle, time.Duration)                     { h.opened.Add(1) }
+func (h *hooks) Closing(*Handle)                                   { h.closed.Add(1) }
 
 // testServer is a running Set in a simulated cluster.
 type testServer struct {

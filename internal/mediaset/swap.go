@@ -141,7 +141,7 @@ func ErrInUse(name string) error {
 // applyQuotas tells a database whether its quotas are used up, before clients get it. Otherwise they
 // could swap it over and over, and write before each first tally.
 func (v *Set) applyQuotas(ctx context.Context, o *Handle) {
-	if _, err := o.quota.Recount(ctx, o.medium.Info()); err != nil {
+	if _, err := o.quota.Recount(ctx); err != nil {
 		v.log.Debug("quotas not applied after a swap", "medium", o.id, "err", err)
 	}
 	o.quota.NotifyEngine()

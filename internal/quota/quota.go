@@ -39,6 +39,8 @@ const (
 	// this part of all; a smaller one when it has come to rest.
 	tallyBytes = 16 << 20
 	tallyPart  = 64
+	// maxRecounts bounds the attempts of Recount.
+	maxRecounts = 16
 )
 
 // Account is how much more may be written to an open medium. What is newer than
@@ -222,10 +224,18 @@ func (s *Service) UpdateAll(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Recount applies the quota in rec to an open medium, and returns what that takes.
-func (a *Account) Recount(ctx context.Context, rec catalog.Medium) (used int64, err error) {
+// Recount implements mediaset.Quota. It retries if the medium's record changes meanwhile.
+func (a *Account) Recount(ctx context.Context) (used int64, err error) {
 	used, _ = a.takes()
-	return used, a.service.tallyOne(ctx, a.handle, rec, map[string]*holdings{})
+	for try := 1; ; try++ {
+		rec, err := a.service.cat.Medium(ctx, a.handle.ID())
+		if err == nil {
+			err = a.service.tallyOne(ctx, a.handle, rec, map[string]*holdings{})
+		}
+		if !errors.Is(err, atoll.ErrConflict) || try == maxRecounts {
+			return used, err
+		}
+	}
 }
 
 // holdings is what a user has.

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 	"time"
@@ -45,7 +46,7 @@ func tryStart(t *testing.T, cfg *Config, o Options) (*Server, error) {
 	o.Log, o.Version = testLog(t), "test"
 	if virtualtest.Active() {
 		m := virtualtest.MachineFor(cfg.Data, cfg.Listen, cfg.Join)
-		cfg.Etcd, o.Machine = m.Etcd, Machine{Net: m.Net, NewPoller: m.NewPoller, Disks: m.Disks, Store: m.Store}
+		cfg.Etcd, o.Machine = m.Etcd, Machine{Net: m.Net, NewPoller: m.NewPoller, Disks: m.Disks, Store: cmp.Or(o.Machine.Store, m.Store)}
 	}
 	return Start(t.Context(), cfg, o)
 }

@@ -59,7 +59,7 @@ func (b *Backend) setQuotaHere(ctx context.Context, rec catalog.Medium, r *atoll
 		if err := o.Volume().Checkpoint(ctx); err != nil {
 			return nil, err
 		}
-		out.UsedBytes, err = quota.Of(o).Recount(ctx, rec)
+		out.UsedBytes, err = quota.Of(o).Recount(ctx)
 		return out, err
 	}
 	all, err := b.cat.Usages(ctx, rec.Owner)

@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/settings"
@@ -169,11 +170,7 @@ func (b *Backend) renameHere(ctx context.Context, rec catalog.Medium, r *atollv1
 		note := b.trashNote("rename", time.Time{})
 		o.Replace = &note
 	}
-	rec, err := b.cat.Medium(ctx, rec.ID)
-	if err != nil {
-		return nil, err
-	}
-	moved, old, err := b.cat.RenameMedium(ctx, rec, r.To, o)
+	moved, old, err := b.renameCurrent(ctx, rec, r.To, o)
 	if err != nil {
 		return nil, naming.Named(naming.Taken("rename "+r.From+" to", r.To, err), rec)
 	}
@@ -182,6 +179,26 @@ func (b *Backend) renameHere(ctx context.Context, rec catalog.Medium, r *atollv1
 		b.log.Info("medium replaced, old one in the trash", "medium", old.ID, "name", old.Name, "expires", old.Trash.Expires)
 	}
 	return b.describeEntry(ctx, catalog.Entry{Path: moved.Name, Medium: &moved})
+}
+
+// renameCurrent renames a medium that still has the name in rec, whatever else has changed in its record.
+func (b *Backend) renameCurrent(ctx context.Context, rec catalog.Medium, to string, o catalog.RenameOptions) (catalog.Medium, *catalog.Medium, error) {
+	for try := 1; ; try++ {
+		now, err := b.cat.Medium(ctx, rec.ID)
+		if err == nil && (now.State != catalog.MediumLive || now.Name != rec.Name) {
+			err = fmt.Errorf("%q was renamed or removed meanwhile: %w", rec.Name, atoll.ErrConflict)
+		}
+		if err == nil {
+			err = export.RequireDetached(now)
+		}
+		if err != nil {
+			return rec, nil, err
+		}
+		moved, old, err := b.cat.RenameMedium(ctx, now, to, o)
+		if !errors.Is(err, atoll.ErrConflict) || try == maxTries {
+			return moved, old, err
+		}
+	}
 }
 
 // freeTarget sees to it that nobody has the medium open that a rename replaces.
