@@ -191,7 +191,7 @@ func run(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	r := command(t, os.Environ(), "", name, args...)
 	if r.code != 0 {
-		t.Fatalf("%s %s: exit code %d\n%s%s", name, strings.Join(args, " "), r.code, r.out, r.err)
+		t.Fatalf("%s %s: exit code %d: %s%s", name, strings.Join(args, " "), r.code, r.err, r.out)
 	}
 	return r.out + r.err
 }
@@ -390,7 +390,7 @@ func (s *server) atoll(args ...string) string {
 	s.t.Helper()
 	r := s.try(args...)
 	if r.code != 0 {
-		s.t.Fatalf("atoll %s: exit code %d\n%s%s", strings.Join(args, " "), r.code, r.out, r.err)
+		s.t.Fatalf("atoll %s: exit code %d: %s%s", strings.Join(args, " "), r.code, r.err, r.out)
 	}
 	return r.out
 }

@@ -33,7 +33,7 @@ type Exit struct {
 
 // Error implements error.
 func (e *Exit) Error() string {
-	return fmt.Sprintf("atoll %s: exit code %d\n%s%s", strings.Join(e.Args, " "), e.Code, e.Out, e.Err)
+	return fmt.Sprintf("atoll %s: exit code %d: %s%s", strings.Join(e.Args, " "), e.Code, e.Err, e.Out)
 }
 
 // Atoll runs a command of the program against the server and returns what it
