@@ -9,16 +9,18 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// rivalStore writes a medium's record again just before one transaction that depends on its revision.
+// rivalStore changes a medium's record just before one transaction that depends on its revision.
 type rivalStore struct {
 	kv.KV
 	countdown atomic.Int64 // The transaction that takes it to zero meets the conflict.
+	change    func()       // Without it, the record is written again as it is.
 }
 
 func (s *rivalStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
@@ -26,14 +28,51 @@ func (s *rivalStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		if !strings.Contains(c.Key, "/media/record/") || c.Rev == 0 {
 			continue
 		}
-		if s.countdown.Add(-1) == 0 {
-			if record, err := s.Get(ctx, c.Key); err == nil {
-				_, _ = s.KV.Txn(ctx, kv.Txn{If: []kv.Cmp{c}, Then: []kv.Op{{Key: c.Key, Value: record.Value}}})
-			}
+		if s.countdown.Add(-1) != 0 {
+			break
+		}
+		if s.change != nil {
+			s.change()
+		} else if record, err := s.Get(ctx, c.Key); err == nil {
+			_, _ = s.KV.Txn(ctx, kv.Txn{If: []kv.Cmp{c}, Then: []kv.Op{{Key: c.Key, Value: record.Value}}})
 		}
 		break
 	}
 	return s.KV.Txn(ctx, t)
+}
+
+func startWithRival(t *testing.T) (*Server, *rivalStore) {
+	memory := kv.NewMemory(kv.MemoryOptions{})
+	t.Cleanup(func() { _ = memory.Close() })
+	store, cfg := &rivalStore{KV: memory.Client("server")}, testConfig(t, testDir(t))
+	cfg.Etcd = []string{"unix://" + cfg.Data + "/unused.sock"}
+	return start(t, cfg, Options{Machine: Machine{Store: store}}), store
+}
+
+// Of two concurrent renames of a medium, only one succeeds.
+func TestRenameLosesToRename(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testRenameLosesToRename)
+}
+
+func testRenameLosesToRename(t *testing.T) {
+	s, store := startWithRival(t)
+	ctx, c := t.Context(), client(t, s)
+	if _, err := c.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "old", SizeBytes: 1 << 20}); err != nil {
+		t.Fatal(err)
+	}
+	store.change = func() {
+		if _, err := c.Names.Rename(ctx, &atollv1.RenameRequest{From: "old", To: "winner"}); err != nil {
+			t.Error(err)
+		}
+	}
+	store.countdown.Store(1)
+	_, err := c.Names.Rename(ctx, &atollv1.RenameRequest{From: "old", To: "loser"})
+	want(t, err, atoll.ErrConflict)
+	if _, err := c.Names.GetEntry(ctx, &atollv1.GetEntryRequest{Path: "winner"}); err != nil {
+		t.Error(err)
+	}
 }
 
 // A command succeeds although the medium's record changes during any one of its steps, as it does when
@@ -45,12 +84,8 @@ func TestCommandsRetryConflicts(t *testing.T) {
 }
 
 func testCommandsRetryConflicts(t *testing.T) {
-	ctx, memory := t.Context(), kv.NewMemory(kv.MemoryOptions{})
-	t.Cleanup(func() { _ = memory.Close() })
-	store, cfg := &rivalStore{KV: memory.Client("server")}, testConfig(t, testDir(t))
-	cfg.Etcd = []string{"unix://" + cfg.Data + "/unused.sock"}
-	s := start(t, cfg, Options{Machine: Machine{Store: store}})
-	c := client(t, s)
+	s, store := startWithRival(t)
+	ctx, c := t.Context(), client(t, s)
 	if _, err := c.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "alice"}); err != nil {
 		t.Fatal(err)
 	}
