@@ -108,26 +108,18 @@ func errRenamed(medium *atollv1.Entry) error {
 
 // deleteAllButSnapshots deletes a claim's medium or, if it has snapshots, the data that these do not hold.
 func (c *controller) deleteAllButSnapshots(ctx context.Context, medium *atollv1.Entry) error {
-	list, err := c.api.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: medium.Path})
+	newest, _, err := c.classifyVersions(ctx, medium.Path)
 	if err != nil {
 		return err
-	}
-	var newest uint64 // newest is the version number of the latest snapshot.
-	var others []uint64
-	for _, v := range list.Versions {
-		switch {
-		case v.Properties[snapshotProperty] != "":
-			newest = max(newest, v.Number)
-		case v.Protected:
-			return api.WithHint(fmt.Errorf("version %d of %q is protected: %w", v.Number, medium.Path, atoll.ErrBusy), "unprotect it first")
-		default:
-			others = append(others, v.Number)
-		}
 	}
 	if newest == 0 {
 		return c.deleteMedium(ctx, medium)
 	}
 	path, err := c.hide(ctx, medium)
+	if err != nil {
+		return err
+	}
+	_, others, err := c.classifyVersions(ctx, path) // The schedule may have added a version before it ended.
 	if err != nil {
 		return err
 	}
@@ -141,6 +133,26 @@ func (c *controller) deleteAllButSnapshots(ctx context.Context, medium *atollv1.
 		}
 	}
 	return nil
+}
+
+// classifyVersions returns the number of a medium's latest snapshot, or 0, and the numbers of the versions
+// that are no snapshots. It returns ErrBusy if one of those is protected.
+func (c *controller) classifyVersions(ctx context.Context, path string) (newest uint64, others []uint64, err error) {
+	list, err := c.api.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: path})
+	if err != nil {
+		return 0, nil, err
+	}
+	for _, v := range list.Versions {
+		switch {
+		case v.Properties[snapshotProperty] != "":
+			newest = max(newest, v.Number)
+		case v.Protected:
+			return 0, nil, api.WithHint(fmt.Errorf("version %d of %q is protected: %w", v.Number, path, atoll.ErrBusy), "unprotect it first")
+		default:
+			others = append(others, v.Number)
+		}
+	}
+	return newest, others, nil
 }
 
 // hide marks a medium as deleted, ends its schedule and frees its name. It returns the new name.

@@ -98,6 +98,22 @@ func (f *fixture) before(procedure string, n int64, fn func()) {
 	}))
 }
 
+// A schedule can create a version until the deletion has ended it. That version goes too.
+func TestDeleteRemovesLateVersion(t *testing.T) {
+	f := newFixture(t)
+	id := f.create(blockClaim("pvc", mib))
+	snapshot := f.snapshot(id, "kept")
+	f.before("SetSchedule", 1, func() {
+		if _, err := root.Versions.CreateVersion(f.ctx, &atollv1.CreateVersionRequest{Media: []string{f.user + "/pvc"}}); err != nil {
+			t.Error(err)
+		}
+	})
+	f.delete(id)
+	equal(t, "versions that stay", f.medium(id).GetVersions(), 1)
+	f.deleteSnapshots(snapshot)
+	f.checkEmpty()
+}
+
 // A node that is not connected, as after a failover, has time to come back.
 func TestDeleteWaitsForDisconnectedNode(t *testing.T) {
 	f := newFixture(t)
