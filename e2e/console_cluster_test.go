@@ -45,6 +45,8 @@ func TestConsoleOfThreeServers(t *testing.T) {
 	b.seeIn(".parts", "Held by versions 48")
 	b.look("cluster-overview")
 
+	c.whole(first, "disk") // A disk that stalled during the writes has left replicas to repair.
+	eventually(t, "the cluster can spare host3", func() bool { return first.try("host", "maintenance", "host3", "--dry-run").code == 0 })
 	b.open("#nodes")
 	b.click("Actions for host host3", "Start maintenance…")
 	b.submit("Start")
