@@ -131,6 +131,7 @@ func (c *Catalog) PinVersion(ctx context.Context, s *Session, id atoll.MediumID,
 			err = s.gone()
 		}
 		if err != nil {
+			s.deleteLater(p.key) // The pin may have been written.
 			return Pin{}, fmt.Errorf("pin version %d of medium %v: %w", version, id, err)
 		}
 		if ok {
@@ -144,14 +145,13 @@ func (c *Catalog) PinVersion(ctx context.Context, s *Session, id atoll.MediumID,
 func definiteLease(err error) bool { return errors.Is(err, atoll.ErrNotExist) }
 
 // Unpin removes what PinVersion made. One that has ended is no error.
-func (c *Catalog) Unpin(ctx context.Context, p Pin) error {
+// After an error the session, which made the pin, keeps trying.
+func (c *Catalog) Unpin(ctx context.Context, s *Session, p Pin) error {
 	if p.key == "" {
 		return fmt.Errorf("remove a pin of medium %v that PinVersion did not make: %w", p.Medium, atoll.ErrInvalid)
 	}
-	ctx, done := bound(ctx)
-	defer done()
-	_, _, err := c.commit(ctx, "", Txn{Then: []Op{{Key: p.key, Delete: true}}, Read: []string{p.key}})
-	if err != nil {
+	if err := c.deleteKey(ctx, p.key); err != nil {
+		s.deleteLater(p.key)
 		return fmt.Errorf("remove pin of version %d of medium %v: %w", p.Version, p.Medium, err)
 	}
 	return nil

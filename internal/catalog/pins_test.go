@@ -1,10 +1,16 @@
 package catalog
 
 import (
+	"context"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/kv"
 )
 
 // owned makes a medium that a session owns.
@@ -56,7 +62,7 @@ func catPins(t *testing.T, p pair) {
 		t.Fatalf("pins: %+v", pins)
 	}
 	for range 2 {
-		if err := p.b.Unpin(p.ctx, pin); err != nil {
+		if err := p.b.Unpin(p.ctx, sb, pin); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -124,4 +130,55 @@ func TestParsePin(t *testing.T) {
 		_, err := parsePin(key)
 		wantErr(t, err, atoll.ErrCorrupt)
 	}
+}
+
+// A pin must not outlast its reader, although its session does.
+func TestPinsEndDespiteLostRequests(t *testing.T) {
+	for name, fate := range map[string]kv.Fault{"Unpin is lost": kv.LoseAsk, "PinVersion has no answer": kv.LoseReply} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var failing atomic.Bool
+				store := kv.NewMemory(kv.MemoryOptions{})
+				defer store.Close()
+				c, ctx := openCatalog(t, pinFaults{store.Client("a"), fate, &failing}), t.Context()
+				defer c.Close()
+				s := openSession(t, c, "a")
+				defer s.Close(ctx)
+				m := must(c.CreateMedium(ctx, volume("m")))(t)
+				kept := must(c.PinVersion(ctx, s, m.ID, 1))(t)
+
+				failing.Store(true)
+				pin, err := c.PinVersion(ctx, s, m.ID, 2)
+				if err == nil {
+					err = c.Unpin(ctx, s, pin)
+				}
+				wantErr(t, err, atoll.ErrTimeout)
+				time.Sleep(time.Hour)
+				failing.Store(false)
+				time.Sleep(time.Minute)
+				if pins := must(c.Pins(ctx, m.ID))(t); !slices.Equal(pins, []Pin{kept}) {
+					t.Errorf("pins: %+v, want only %+v", pins, kept)
+				}
+			})
+		})
+	}
+}
+
+// pinFaults loses the deletions of pins, or else the answers to their creation.
+type pinFaults struct {
+	KV
+	fate    kv.Fault
+	failing *atomic.Bool
+}
+
+func (f pinFaults) Txn(ctx context.Context, t Txn) (TxnResult, error) {
+	hit := f.failing.Load() && len(t.Then) > 0 && strings.HasPrefix(t.Then[0].Key, pinPrefix)
+	if hit && t.Then[0].Delete {
+		return TxnResult{}, atoll.ErrTimeout
+	}
+	res, err := f.KV.Txn(ctx, t)
+	if hit && f.fate == kv.LoseReply {
+		return TxnResult{}, atoll.ErrTimeout
+	}
+	return res, err
 }

@@ -34,8 +34,10 @@ type Session struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	writes chan struct{} // room for one: whoever changes the process's record
+	wake   chan struct{} // wake wakes deleteLeftovers.
 	mu     struct {
-		sync.Mutex // held for memory work only
+		sync.Mutex          // held for memory work only
+		leftovers  []string // These keys under the lease are yet to be deleted.
 		lost       bool
 		renewed    chan struct{}               // closed at the next renewal; nil: nobody waits
 		proc       Process                     // as recorded last
@@ -69,7 +71,7 @@ func (c *Catalog) openSession(ctx context.Context, p Process) (*Session, error) 
 	if p.Started.IsZero() {
 		p.Started = now()
 	}
-	s := &Session{c: c, proc: p, lost: make(chan struct{}), base: time.Now(), writes: make(chan struct{}, 1)}
+	s := &Session{c: c, proc: p, lost: make(chan struct{}), base: time.Now(), writes: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 	s.mu.serves = make(map[atoll.NodeID]int64)
 	s.mu.reports = make(map[atoll.NodeID]NodeReport)
 	s.mu.proc = p
@@ -96,6 +98,7 @@ func (c *Catalog) openSession(ctx context.Context, p Process) (*Session, error) 
 	running, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.wg.Go(func() { s.renew(running) })
+	s.wg.Go(func() { s.deleteLeftovers(running) })
 	c.await(ctx, res.Rev)
 	return s, nil
 }

@@ -273,7 +273,7 @@ func TestDeletePinned(t *testing.T) {
 		if r.gone(a) || r.gone(b) || r.gone(c) {
 			t.Fatal("a medium that is read was deleted")
 		}
-		if err := r.cat[1].Unpin(r.ctx, pin); err != nil {
+		if err := r.cat[1].Unpin(r.ctx, r.ses[1], pin); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(3 * time.Second)

@@ -69,7 +69,7 @@ func (v *Set) OpenView(ctx context.Context, r catalog.Medium, version string) (*
 	key := viewKey{r.ID, view.Version().Number}
 	info := view.Version()
 	if w := v.shareView(key); w != nil {
-		_ = view.Close(ctx) // A leftover pin ends with the session.
+		_ = view.Close(ctx) // The session retries.
 		return w, info, nil
 	}
 	w, err := v.newView(ctx, key, view)

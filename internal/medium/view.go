@@ -117,7 +117,7 @@ func (v *View) open(ctx context.Context, spec VersionSpec) error {
 				}
 			}
 		}
-		_ = v.opts.Catalog.Unpin(context.WithoutCancel(ctx), v.pin)
+		_ = v.opts.Catalog.Unpin(ctx, v.opts.Session, v.pin)
 		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 			return err
 		}
@@ -203,10 +203,10 @@ func (v *View) ReadSums(ctx context.Context, o atoll.Ordinal, block atoll.BlockN
 	return err
 }
 
-// Close removes the pin. After an error it ends with the session.
+// Close removes the pin. After an error the session keeps trying.
 func (v *View) Close(ctx context.Context) error {
 	if v.closed.Swap(true) {
 		return nil
 	}
-	return v.opts.Catalog.Unpin(ctx, v.pin)
+	return v.opts.Catalog.Unpin(ctx, v.opts.Session, v.pin)
 }
