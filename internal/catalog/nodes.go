@@ -271,13 +271,72 @@ func (c *Catalog) SetNode(ctx context.Context, id atoll.NodeID, state NodeState,
 
 // DrainNode makes a node a draining one, as SetNode does. With remove, it sets Node.Remove. A drain that is
 // under way keeps its heir unless another is named, and stays one that ends in removal.
+// A heir on standby becomes active in the same transaction. The number of active nodes thus never rises, which in
+// a small cluster would lead to larger copysets that need both nodes.
 func (c *Catalog) DrainNode(ctx context.Context, id, heir atoll.NodeID, remove bool) error {
 	st := c.State()
 	n := st.Nodes[id]
 	if heir == 0 && st.Nodes[n.Heir].State == NodeActive {
 		heir = n.Heir
 	}
-	return c.setNode(ctx, id, NodeDraining, heir, remove || n.Remove)
+	if !st.Standby(heir) {
+		return c.setNode(ctx, id, NodeDraining, heir, remove || n.Remove)
+	}
+	ctx, done := bound(ctx)
+	defer done()
+	for range maxRaces {
+		ok, err := c.exchangeNodes(ctx, id, heir, remove)
+		if err != nil {
+			return fmt.Errorf("replace node %v by %v: %w", id, heir, err)
+		}
+		if ok {
+			return nil
+		}
+	}
+	return fmt.Errorf("replace node %v by %v: %w", id, heir, atoll.ErrConflict)
+}
+
+// exchangeNodes drains a node and activates its heir. It returns false if a record has changed meanwhile.
+func (c *Catalog) exchangeNodes(ctx context.Context, id, heir atoll.NodeID, remove bool) (bool, error) {
+	got, err := c.read(ctx, nodeKey(id), nodeKey(heir))
+	if err != nil {
+		return false, err
+	}
+	var nodes [2]Node
+	for i, kv := range got {
+		if nodes[i], err = decodeNode(kv); err != nil {
+			return false, err
+		}
+		if nodes[i].State == NodeRemoved {
+			return false, fmt.Errorf("node %v was removed: %w", nodes[i].ID, atoll.ErrInvalid)
+		}
+	}
+	old, next := nodes[0], nodes[1]
+	old.State, old.Heir, old.Remove = NodeDraining, heir, remove || old.Remove
+	next.State, next.Heir, next.Remove = NodeActive, 0, false
+	w := c.mark()
+	res, ok, err := c.commit(ctx, w, Txn{
+		If:   []Cmp{{Key: got[0].Key, Rev: got[0].Mod}, {Key: got[1].Key, Rev: got[1].Mod}},
+		Then: []Op{{Key: got[0].Key, Value: encode(w, old)}, {Key: got[1].Key, Value: encode(w, next)}},
+		Read: []string{got[0].Key},
+	})
+	if ok {
+		c.await(ctx, res.Rev)
+	}
+	return ok, err
+}
+
+// Standby reports whether a node is drained and not due for removal, so that it can replace another.
+func (st *State) Standby(id atoll.NodeID) bool {
+	if n := st.Nodes[id]; n.State != NodeDraining || n.Remove {
+		return false
+	}
+	for _, set := range st.Copysets {
+		if slices.Contains(set.Nodes, id) {
+			return false
+		}
+	}
+	return true
 }
 
 // RemoveDrained removes a node that is in no copyset, unless its drain was canceled meanwhile.

@@ -158,7 +158,7 @@ func (a *App) addReplacement(cmd *cobra.Command, old, dir, class string) (heir u
 		if at < 0 {
 			return api.WithHint(fmt.Errorf("node %d: %w", id, atoll.ErrNotExist), `"atoll node ls" lists the nodes; "atoll node add" adds a disk that replaces none`)
 		}
-		added, err := c.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: path, DiskClass: class})
+		added, err := c.Cluster.AddDisk(ctx, &atollv1.AddDiskRequest{Path: path, DiskClass: class, Standby: true})
 		if i := slices.IndexFunc(r.Nodes, func(n *atollv1.Node) bool { return n.Path == path }); i >= 0 && errors.Is(err, atoll.ErrExist) {
 			if n := r.Nodes[i]; n.Copysets > 0 && n.Id != id && n.Id != r.Nodes[at].Heir {
 				return api.WithHint(fmt.Errorf("disk %s is in use as node %d: %w", path, n.Id, atoll.ErrExist),

@@ -2,6 +2,7 @@ package controller
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -44,6 +45,11 @@ func Repairs(st *catalog.State, now time.Time, after time.Duration) (out Repair)
 func MayDrain(st *catalog.State, id, heir atoll.NodeID) error {
 	if _, is := st.Nodes[id]; !is {
 		return fmt.Errorf("drain node %v: %w", id, atoll.ErrNotExist)
+	}
+	if st.Standby(heir) {
+		after, h := *st, st.Nodes[heir]
+		after.Nodes, h.State = maps.Clone(st.Nodes), catalog.NodeActive
+		after.Nodes[heir], st = h, &after
 	}
 	if h, is := st.Nodes[heir]; heir != 0 && (!is || !takes(h) || heir == id) {
 		return fmt.Errorf("drain node %v: node %v cannot replace it: %w", id, heir, atoll.ErrInvalid)

@@ -15,8 +15,8 @@ import (
 	"github.com/atollstore/atoll/internal/node"
 )
 
-// Add serves one more directory, now and after a restart. It formats an empty one.
-func (d *Set) Add(ctx context.Context, given string) (atoll.NodeID, error) {
+// Add serves one more directory, now and after a restart. It formats an empty one, whose node gets the state.
+func (d *Set) Add(ctx context.Context, given string, state catalog.NodeState) (atoll.NodeID, error) {
 	if !filepath.IsAbs(given) {
 		return 0, fmt.Errorf("disk %q: want an absolute path on the server's machine: %w", given, atoll.ErrInvalid)
 	}
@@ -33,7 +33,7 @@ func (d *Set) Add(ctx context.Context, given string) (atoll.NodeID, error) {
 	if d.dirs.Foreign(path) { // A typo must not fill somebody's home directory.
 		return 0, api.WithHint(fmt.Errorf("disk %s is not empty: %w", path, atoll.ErrInvalid), "create an empty directory on it and pass that")
 	}
-	k, err := d.open(ctx, path, true)
+	k, err := d.openAs(ctx, path, true, state)
 	if err != nil {
 		return 0, fmt.Errorf("disk %s: %w", path, err)
 	}

@@ -154,7 +154,12 @@ func (d *Set) forgetAdded(path string) error {
 
 // open checks a disk, registers it and starts its node. A directory without a node is formatted if format is
 // set; otherwise open returns ErrNotExist.
-func (d *Set) open(ctx context.Context, path string, format bool) (_ *Disk, err error) {
+func (d *Set) open(ctx context.Context, path string, format bool) (*Disk, error) {
+	return d.openAs(ctx, path, format, catalog.NodeActive)
+}
+
+// openAs is open with the state that the node gets if the catalog does not know it.
+func (d *Set) openAs(ctx context.Context, path string, format bool, state catalog.NodeState) (_ *Disk, err error) {
 	d.changing.Lock()
 	defer d.changing.Unlock()
 	for _, k := range d.List() {
@@ -171,7 +176,7 @@ func (d *Set) open(ctx context.Context, path string, format bool) (_ *Disk, err 
 		k.fault = host.NewFault(dir.FS)
 		k.fs = k.fault
 	}
-	if err := d.serve(ctx, k, format); err != nil {
+	if err := d.serve(ctx, k, format, state); err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
 	d.mu.Lock()
@@ -191,7 +196,7 @@ func (d *Set) open(ctx context.Context, path string, format bool) (_ *Disk, err 
 const firstReportTries = 5
 
 // serve starts the node of an opened directory. After an error the node is not running.
-func (d *Set) serve(ctx context.Context, k *Disk, format bool) (err error) {
+func (d *Set) serve(ctx context.Context, k *Disk, format bool, state catalog.NodeState) (err error) {
 	k.id, err = node.ReadIdentity(k.fs)
 	if errors.Is(err, atoll.ErrNotExist) && format {
 		id := node.Identity{Cluster: d.opts.Cluster}
@@ -214,7 +219,7 @@ func (d *Set) serve(ctx context.Context, k *Disk, format bool) (err error) {
 	if err := d.checkBeforeRegistering(k); err != nil {
 		return err
 	}
-	if err := d.registerOne(ctx, k); err != nil {
+	if err := d.registerOne(ctx, k, state); err != nil {
 		return err
 	}
 	if err := d.History.record(k.Path, k.Record.ID); err != nil {
@@ -233,12 +238,12 @@ func (d *Set) serve(ctx context.Context, k *Disk, format bool) (err error) {
 	return nil
 }
 
-// registerOne records in the catalog where the disk is served.
-func (d *Set) registerOne(ctx context.Context, k *Disk) (err error) {
+// registerOne records in the catalog where the disk is served. Only a new node gets the state.
+func (d *Set) registerOne(ctx context.Context, k *Disk, state catalog.NodeState) (err error) {
 	sess := d.session()
 	k.Record, err = d.cat.RegisterNode(ctx, sess, catalog.Node{
 		ID: k.id.Node, Disk: k.id.Disk, Incarnation: k.id.Incarnation, Addr: d.opts.Addr, Path: k.Path,
-		Member: d.dataDir.ID(), Host: sess.Process().Host, Rack: d.opts.Rack, State: catalog.NodeActive,
+		Member: d.dataDir.ID(), Host: sess.Process().Host, Rack: d.opts.Rack, State: state,
 		Detected: k.dir.Class,
 	})
 	return err
@@ -301,7 +306,7 @@ func (d *Set) registerAll(ctx context.Context) (registered []*Disk, err error) {
 		if k.Node == nil {
 			continue
 		}
-		if err := d.registerOne(ctx, k); err != nil {
+		if err := d.registerOne(ctx, k, catalog.NodeActive); err != nil {
 			if errors.Is(err, atoll.ErrIdentity) && d.cat.State().Nodes[k.Record.ID].State == catalog.NodeRemoved {
 				continue // The watcher drops the disk.
 			}
@@ -584,7 +589,7 @@ func (d *Set) revive(ctx context.Context, k *Disk, fate string) (string, error) 
 			return "", err
 		}
 	}
-	if err := d.registerOne(ctx, k); err != nil {
+	if err := d.registerOne(ctx, k, catalog.NodeActive); err != nil {
 		return "", err
 	}
 	if err := d.start(k); err != nil {

@@ -5,9 +5,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -39,6 +41,36 @@ func testDeadDiskWithEmptyCopysetLeaves(t *testing.T) {
 	succeeds(t)(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, State: "removed"}))
 	succeeds(t)(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 2, State: "draining", Remove: true}))
 	awaitHealthy(t, s)
+}
+
+// The new disk must not count as a further one meanwhile, since copysets never shrink.
+func TestReplaceInSmallCluster(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testReplaceInSmallCluster)
+}
+
+func testReplaceInSmallCluster(t *testing.T) {
+	for _, disks := range []int{1, 2} {
+		t.Run(fmt.Sprint(disks), func(t *testing.T) {
+			dir := testDir(t)
+			s, ctx := codedServer(t, disks), t.Context()
+			create(t, s, "v", "")
+			dev := open(t, s, "v")
+			defer export.Release(dev)
+			noise(t, dev, 1, 1)
+			added, err := s.control.AddDisk(ctx, &atollv1.AddDiskRequest{Path: dir, Standby: true})
+			noError(t, err)
+			time.Sleep(5 * time.Second)
+			succeeds(t)(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: 1, State: "draining", Heir: added.Id, Remove: true}))
+			eventually(t, "the old node is removed", func() bool { return s.cat.State().Nodes[1].State == catalog.NodeRemoved })
+			eventually(t, "the new node has the data", func() bool {
+				n := s.cat.State().Nodes[atoll.NodeID(added.Id)]
+				return n.State == catalog.NodeActive && n.Report.Segments > 0
+			})
+			awaitHealthy(t, s)
+		})
+	}
 }
 
 func TestDisksDeclaredLost(t *testing.T) {

@@ -72,7 +72,11 @@ func (b *Backend) AddDisk(ctx context.Context, r *atollv1.AddDiskRequest) (*atol
 	if err := b.checkLabel(label); err != nil {
 		return nil, err
 	}
-	id, err := b.disks.Add(ctx, r.Path)
+	state := catalog.NodeActive
+	if r.Standby {
+		state = catalog.NodeDraining
+	}
+	id, err := b.disks.Add(ctx, r.Path, state)
 	if err == nil && label != "" {
 		err = api.WithHint(b.cat.SetNodeLabel(ctx, id, label), fmt.Sprintf(`the disk was added; run "atoll node set %d --class %s"`, id, label))
 	}

@@ -2435,7 +2435,7 @@ type SetNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`                                // active, draining or removed
-	Heir          uint32                 `protobuf:"varint,3,opt,name=heir,proto3" json:"heir,omitempty"`                                 // of a draining node: its preferred replacement
+	Heir          uint32                 `protobuf:"varint,3,opt,name=heir,proto3" json:"heir,omitempty"`                                 // of a draining node: its preferred replacement, which becomes active if it is drained
 	Remove        bool                   `protobuf:"varint,4,opt,name=remove,proto3" json:"remove,omitempty"`                             // of a draining node: remove it once it is drained
 	DiskClass     *string                `protobuf:"bytes,5,opt,name=disk_class,json=diskClass,proto3,oneof" json:"disk_class,omitempty"` // sets its class, with an empty state; empty: as detected
 	Lost          bool                   `protobuf:"varint,6,opt,name=lost,proto3" json:"lost,omitempty"`                                 // removes a node that is down even if media lose data
@@ -2701,6 +2701,7 @@ type AddDiskRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`                            // absolute, on the server's machine
 	DiskClass     string                 `protobuf:"bytes,2,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"` // empty: as detected
+	Standby       bool                   `protobuf:"varint,3,opt,name=standby,proto3" json:"standby,omitempty"`                     // a new node starts as drained, until it is named as a heir or made active
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2747,6 +2748,13 @@ func (x *AddDiskRequest) GetDiskClass() string {
 		return x.DiskClass
 	}
 	return ""
+}
+
+func (x *AddDiskRequest) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
 }
 
 type GetConfigRequest struct {
@@ -18383,11 +18391,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05state\x18\x04 \x01(\tR\x05state\x12\x16\n" +
 	"\x06extent\x18\x05 \x01(\tR\x06extent\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x12\x1a\n" +
-	"\bunsealed\x18\a \x01(\bR\bunsealed\"C\n" +
+	"\bunsealed\x18\a \x01(\bR\bunsealed\"]\n" +
 	"\x0eAddDiskRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
 	"\n" +
-	"disk_class\x18\x02 \x01(\tR\tdiskClass\"\x12\n" +
+	"disk_class\x18\x02 \x01(\tR\tdiskClass\x12\x18\n" +
+	"\astandby\x18\x03 \x01(\bR\astandby\"\x12\n" +
 	"\x10GetConfigRequest\"B\n" +
 	"\x11GetConfigResponse\x12-\n" +
 	"\bsettings\x18\x01 \x03(\v2\x11.atoll.v1.SettingR\bsettings\"I\n" +

@@ -207,7 +207,7 @@ func (w *world) loseDisk() {
 
 // declareLost does what "atoll node remove --lost" does. The media that it does not list must stay whole.
 func (w *world) declareLost(d *disk, doomed []*medium) {
-	w.addSuccessor(d)
+	w.addSuccessor(d, false)
 	var list *atollv1.ListLossesResponse
 	w.within(requestLimit, "list the losses", func() (err error) {
 		list, err = call(w, w.api().Cluster.ListLosses, &atollv1.ListLossesRequest{Node: d.nodeID()})
@@ -227,9 +227,9 @@ func (w *world) declareLost(d *disk, doomed []*medium) {
 }
 
 // addSuccessor adds a disk like the given one to its machine, and returns the new node.
-func (w *world) addSuccessor(old *disk) uint32 {
+func (w *world) addSuccessor(old *disk, standby bool) uint32 {
 	m := old.machine
-	added, err := call(w, m.process.api.Cluster.AddDisk, &atollv1.AddDiskRequest{Path: m.addDisk(old.diskModel).path})
+	added, err := call(w, m.process.api.Cluster.AddDisk, &atollv1.AddDiskRequest{Path: m.addDisk(old.diskModel).path, Standby: standby})
 	w.must("add a disk", err)
 	return added.Id
 }
@@ -250,7 +250,7 @@ func (w *world) replaceDisk() {
 
 // replace does what "atoll node replace" does.
 func (w *world) replace(old *disk) {
-	id, successor := old.nodeID(), w.addSuccessor(old)
+	id, successor := old.nodeID(), w.addSuccessor(old, true)
 	w.within(w.plan.recovery, "begin to replace "+old.String(), func() error {
 		return errorOf(call(w, w.api().Cluster.SetNode, &atollv1.SetNodeRequest{Id: id, State: "draining", Heir: successor, Remove: true}))
 	})
