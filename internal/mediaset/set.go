@@ -47,6 +47,7 @@ type Options struct {
 	Demo   bool // Demo makes repairs start sooner.
 
 	CheckpointBytes int64 // CheckpointBytes is as in volume.Options.
+	ManifestAfter   int   // ManifestAfter is as in medium.Options.
 
 	Background    *qos.Background
 	Log           *slog.Logger
@@ -131,7 +132,7 @@ func (v *Set) MediumOptions() medium.Options {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return medium.Options{Catalog: v.cat, Nodes: v.nodes, Session: v.mu.session, Next: v.nextSession, Log: v.log,
-		Metrics: v.opts.MediumMetrics, Streams: v.opts.StreamMetrics, Sweep: v.sweep, Keys: v.opts.Keys}
+		Metrics: v.opts.MediumMetrics, Streams: v.opts.StreamMetrics, Sweep: v.sweep, Keys: v.opts.Keys, ManifestAfter: v.opts.ManifestAfter}
 }
 
 // VolumeOptions returns the options that a medium's working state and its versions have in common.

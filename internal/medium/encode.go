@@ -344,7 +344,7 @@ func (m *Medium) registerShards(ctx context.Context, copyset atoll.CopysetID, si
 		if h, err = withoutShards(h); err != nil {
 			return h, err
 		}
-		h, seg, err = headRegister(h, catalog.Shards, copyset, size)
+		h, seg, err = headRegister(h, catalog.Shards, copyset, size, m.opts.maxListed())
 		return h, err
 	})
 	if err != nil {

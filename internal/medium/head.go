@@ -8,22 +8,19 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// Limits of the head.
-const (
-	// manifestAfter is how many sealed or abandoned segments the head collects
-	// before a manifest takes them over.
-	manifestAfter = 32
-	// maxListed is where a head takes no more coded segments, and others only
-	// slowly (lane.pace), so that it stays small when no manifest can be written.
-	maxListed = 512
-)
+// manifestAfter is the default of Options.ManifestAfter.
+const manifestAfter = 32
+
+// maxListed returns where a head takes no more coded segments, and others only
+// slowly (lane.pace), so that it stays small when no manifest can be written.
+func (o *Options) maxListed() int { return 16 * o.ManifestAfter }
 
 // The functions below are the steps that a head can take. They are pure: they
 // return a new head and leave the old one and its slices alone.
 
 // headRegister adds an unsealed segment with the next ordinal. ErrBusy when the
 // head is full.
-func headRegister(h catalog.Head, lane catalog.Lane, copyset atoll.CopysetID, size atoll.BlockNo) (catalog.Head, atoll.SegmentID, error) {
+func headRegister(h catalog.Head, lane catalog.Lane, copyset atoll.CopysetID, size atoll.BlockNo, maxListed int) (catalog.Head, atoll.SegmentID, error) {
 	if full(h, lane) {
 		return h, atoll.SegmentID{}, fmt.Errorf("register segment %d of medium %v: %d are unsealed: %w", h.Next, h.Medium, len(h.Unsealed), atoll.ErrBusy)
 	}

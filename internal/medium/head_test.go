@@ -73,7 +73,7 @@ func runHead(h catalog.Head, words []string) (catalog.Head, error) {
 	case "register":
 		for range max(1, num("times")) {
 			var err error
-			if h, _, err = headRegister(h, lane, 1, 100); err != nil {
+			if h, _, err = headRegister(h, lane, 1, 100, 512); err != nil {
 				return h, err
 			}
 		}

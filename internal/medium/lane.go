@@ -254,7 +254,7 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 	var seg atoll.SegmentID
 	var salt crypt.Salt
 	lane := &r.m.lanes[l]
-	if err := lane.pace(r.m.own.head()); err != nil {
+	if err := lane.pace(r.m.own.head(), r.m.opts.maxListed()); err != nil {
 		return atoll.SegmentID{}, err
 	}
 	err := r.m.own.change(ctx, func(h catalog.Head) (_ catalog.Head, err error) {
@@ -263,9 +263,9 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 			return h, err
 		}
 		if r.m.opts.Catalog.State().Cluster.Level >= catalog.LevelAbandonedRanges {
-			h = headFolded(h)
+			h = headFolded(h, r.m.opts.ManifestAfter)
 		}
-		if h, seg, err = headRegister(h, l, copyset, size); err == nil {
+		if h, seg, err = headRegister(h, l, copyset, size, r.m.opts.maxListed()); err == nil {
 			salt = r.m.newSalt() // within the change, which StartEncrypting waits for
 			h.Unsealed[len(h.Unsealed)-1].Salt = salt
 			h.Unsealed[len(h.Unsealed)-1].Tentative = tentative

@@ -53,6 +53,9 @@ type Options struct {
 	// Sweep is the time between searches for leftovers and tries to complete
 	// unverified copies; 0 means 3 minutes.
 	Sweep time.Duration
+	// ManifestAfter is how many sealed or abandoned segments the head collects
+	// before a manifest takes them over; 0 means 32.
+	ManifestAfter int
 }
 
 func (o Options) withDefaults() Options {
@@ -65,6 +68,9 @@ func (o Options) withDefaults() Options {
 	set(&o.Idle, 30*time.Second)
 	set(&o.Grace, time.Second)
 	set(&o.Sweep, 3*time.Minute)
+	if o.ManifestAfter == 0 {
+		o.ManifestAfter = manifestAfter
+	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}

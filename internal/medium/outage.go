@@ -17,7 +17,7 @@ import (
 const longHeadPause = 5 * time.Second
 
 // headFolded turns the dropped segments into ranges, once a manifest is overdue.
-func headFolded(h catalog.Head) catalog.Head {
+func headFolded(h catalog.Head, manifestAfter int) catalog.Head {
 	if len(h.Dropped) < 2*manifestAfter {
 		return h
 	}
@@ -56,7 +56,7 @@ func (t *table) mergeRanges(ranges []catalog.OrdinalRange) {
 
 // pace returns ErrBusy if the head is long and the lane has registered a segment recently. The
 // pause grows with the head, but always ends, because the next segment may be the manifest's.
-func (l *lane) pace(h catalog.Head) error {
+func (l *lane) pace(h catalog.Head, maxListed int) error {
 	listed := len(h.Sealed) + len(h.Dropped)
 	pause := longHeadPause * time.Duration(listed/maxListed)
 	if time.Since(l.givenAt) < pause {

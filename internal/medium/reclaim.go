@@ -77,7 +77,7 @@ func (m *Medium) keepOnce(ctx context.Context) error {
 		return err
 	}
 	outdated := m.outdated.Swap(false)
-	if h := m.own.head(); len(h.Sealed)+len(h.Dropped) < manifestAfter && len(h.Abandoned) == 0 && !outdated {
+	if h := m.own.head(); len(h.Sealed)+len(h.Dropped) < m.opts.ManifestAfter && len(h.Abandoned) == 0 && !outdated {
 		return nil
 	}
 	err := m.writeManifest(ctx, nil)

@@ -24,6 +24,7 @@ type Machine struct {
 	PID       int
 
 	CheckpointBytes int64          // A medium takes a checkpoint after this much log.
+	ManifestAfter   int            // A medium writes a manifest once its head lists this many segments.
 	ObserveCipher   crypt.Observer // ObserveCipher sees all that media encrypt.
 }
 

@@ -65,8 +65,9 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	})
 	s.volumes = mediaset.New(mediaset.Options{
 		NewQuota: s.quotas.NewAccount, Pool: s.quotas.Pool(), Observer: s.stats, CheckpointBytes: s.opts.Machine.CheckpointBytes,
-		NewExport: func(o *mediaset.Handle) mediaset.Export { return s.exports.NewVolume(o) },
-		Catalog:   s.cat, Nodes: s.nodes, Session: s.session, Note: s.events.Note, Stopping: s.stopping, Memory: s.memory, Demo: s.opts.Demo,
+		ManifestAfter: s.opts.Machine.ManifestAfter,
+		NewExport:     func(o *mediaset.Handle) mediaset.Export { return s.exports.NewVolume(o) },
+		Catalog:       s.cat, Nodes: s.nodes, Session: s.session, Note: s.events.Note, Stopping: s.stopping, Memory: s.memory, Demo: s.opts.Demo,
 		Keys: s.keys, Background: s.users, Log: s.log, Registry: s.reg, MediumMetrics: s.metrics.medium, StreamMetrics: s.metrics.stream,
 	})
 	s.exports = export.New(s.volumes, s.cat, s.stats)

@@ -41,10 +41,12 @@ type watchedStore struct {
 }
 
 func (s *watchedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	res, err := s.KV.Txn(ctx, t)
 	if slices.ContainsFunc(t.Then, func(op kv.Op) bool { return strings.Contains(op.Key, "/head") }) {
-		defer s.machine.committed.count()
+		s.machine.committed.count()
+		time.Sleep(time.Microsecond) // A fault that waits for the commit strikes before the server acts on it.
 	}
-	return s.KV.Txn(ctx, t)
+	return res, err
 }
 
 // KeepAlive and Get pretend to renew the lease while the machine's clock stands still. All servers share one clock.

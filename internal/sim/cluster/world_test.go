@@ -27,6 +27,7 @@ const workDir = "/proc/self/cwd"
 type world struct {
 	t     *testing.T
 	ctx   context.Context
+	seed  uint64
 	rng   *rand.Rand
 	plan  plan
 	began time.Time
@@ -67,7 +68,7 @@ func TestOneSeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
 		w := &world{
-			t: t, ctx: context.Background(), rng: rand.New(rand.NewPCG(seed, 0)), began: time.Now(),
+			t: t, ctx: context.Background(), seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), began: time.Now(),
 			net: hosttest.NewNet(seed), cuts: map[[2]string]int{}, live: map[string]*process{}, unconfirmed: map[fileWrite]int{},
 		}
 		go w.collectGarbage()
