@@ -56,7 +56,7 @@ func (r *codedReader) read(ctx context.Context, shard int, at atoll.BlockNo, dst
 	n := r.n
 	n.hedges.earn(len(dst))
 	p, err := n.peer(r.ids[shard])
-	if err == nil && p.local && !p.load.slow(n.epoch) && !n.suspected(p) {
+	if err == nil && n.readsInline(p, r.ids) && !n.suspected(p) {
 		if err = n.readShard(ctx, p, r, shard, at, dst, sums); err != nil {
 			err = r.rebuild(ctx, shard, at, dst, readTally{}.with(err), nil, false)
 			addSums(dst, sums)

@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/segment"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -132,4 +134,43 @@ func TestReadLeavesStuckNodeWithoutBudget(t *testing.T) {
 			}
 		})
 	}
+}
+
+// hungNode is a local node whose disk hangs, so that its calls ignore their context.
+type hungNode struct{ wire.Node }
+
+func (hungNode) Read(context.Context, atoll.SegmentID, atoll.BlockNo, []byte) error {
+	time.Sleep(time.Hour)
+	return atoll.ErrIO
+}
+
+func (n hungNode) Index(context.Context, atoll.SegmentID, atoll.BlockNo, int) (*host.Buffer, error) {
+	time.Sleep(time.Hour)
+	return nil, atoll.ErrIO
+}
+
+func TestFirstReadLeavesHungLocalDisk(t *testing.T) {
+	for _, coded := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			q, began := newQueuedCluster(t, time.Millisecond), time.Now()
+			defer time.Sleep(time.Hour)
+			q.view.AddLocal(1, hungNode{})
+			if err := q.read(t.Context(), coded, make([]byte, atoll.BlockSize)); err != nil || time.Since(began) > time.Second {
+				t.Errorf("coded %v: %v after %v", coded, err, time.Since(began))
+			}
+		})
+	}
+}
+
+func TestHeadersLeaveHungLocalDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, began := newQueuedCluster(t, time.Millisecond), time.Now()
+		defer time.Sleep(time.Hour)
+		for id := range q.nodes {
+			q.view.AddLocal(id, hungNode{})
+		}
+		if err := q.view.Headers(t.Context(), q.seg, 0, 1, nil); !errors.Is(err, atoll.ErrUnavailable) || time.Since(began) > time.Minute {
+			t.Errorf("%v after %v", err, time.Since(began))
+		}
+	})
 }

@@ -171,8 +171,8 @@ func (n *Nodes) AddLocal(id atoll.NodeID, w wire.Node) {
 
 // countRemote returns how many of the nodes are in other processes.
 func (n *Nodes) countRemote(ids []atoll.NodeID) (count int) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.mu.RLock()
+	defer n.mu.RUnlock()
 	for _, id := range ids {
 		if p := n.mu.peers[id]; p == nil || !p.local {
 			count++

@@ -36,18 +36,19 @@ func (n *Nodes) ReadSums(ctx context.Context, seg atoll.SegmentID, block atoll.B
 	n.hedges.earn(len(dst))
 	var first error
 	skip := 0
-	if count > 0 && order[0].local && !order[0].load.slow(n.epoch) {
-		// The usual case: no goroutine, no timer, no copy, nothing allocated.
+	if count > 0 && n.readsInline(order[0], members) {
 		if first = n.readFrom(ctx, order[0], seg, block, dst, sums); first == nil {
 			return nil
 		}
 		skip = 1
 	}
-	if err := n.readAny(ctx, order[skip:count], seg, block, dst, first, len(members)-count); err != nil {
-		return err
-	}
-	addSums(dst, sums)
-	return nil
+	return n.readAny(ctx, order[skip:count], seg, block, dst, sums, first, len(members)-count)
+}
+
+// readsInline reports whether the caller's goroutine reads from p, which needs no timer and no copy. Nothing
+// interrupts such a read if the disk hangs. As with writes, that is accepted only where no other server has the data.
+func (n *Nodes) readsInline(p *peer, members []atoll.NodeID) bool {
+	return p.local && !p.load.slow(n.epoch) && n.countRemote(members) == 0
 }
 
 // addSums computes the checksums of blocks.
@@ -133,6 +134,7 @@ func (n *Nodes) readFrom(ctx context.Context, p *peer, seg atoll.SegmentID, bloc
 // answer is what one copy said to a watched read.
 type answer struct {
 	buf  *host.Buffer // nil after an error
+	sums []uint32
 	err  error
 	from *peer
 }
@@ -140,7 +142,7 @@ type answer struct {
 // readAny asks the copies in order, the next one when the last has failed or is
 // late. Each reads into memory of its own, since a late one goes on writing
 // after the read has returned; reads that lost are waited for by Close only.
-func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID, block atoll.BlockNo, dst []byte, first error, unknown int) error {
+func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID, block atoll.BlockNo, dst []byte, sums []uint32, first error, unknown int) error {
 	var tally readTally
 	tally.unreachable = unknown
 	if first != nil {
@@ -158,7 +160,7 @@ func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID,
 		asked++
 		awaited = append(awaited, p)
 		timer.Reset(p.load.hedge(len(dst)))
-		n.wg.Go(func() { answers <- n.readOwn(ctx, p, seg, block, len(dst)) })
+		n.wg.Go(func() { answers <- n.readOwn(ctx, p, seg, block, len(dst), len(sums)) })
 	}
 	for {
 		if len(awaited) == 0 {
@@ -172,6 +174,7 @@ func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID,
 			awaited = slices.DeleteFunc(awaited, func(p *peer) bool { return p == a.from })
 			if a.err == nil {
 				copy(dst, a.buf.Bytes())
+				copy(sums, a.sums)
 				a.buf.Release()
 				if tally.last != nil && n.metrics != nil {
 					n.metrics.failovers.Inc()
@@ -194,13 +197,17 @@ func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID,
 }
 
 // readOwn reads into a buffer of its own.
-func (n *Nodes) readOwn(ctx context.Context, p *peer, seg atoll.SegmentID, block atoll.BlockNo, size int) answer {
+func (n *Nodes) readOwn(ctx context.Context, p *peer, seg atoll.SegmentID, block atoll.BlockNo, size, sumCount int) answer {
 	buf := host.Alloc(size)
-	if err := n.readFrom(ctx, p, seg, block, buf.Bytes(), nil); err != nil {
+	var sums []uint32
+	if sumCount > 0 {
+		sums = make([]uint32, sumCount)
+	}
+	if err := n.readFrom(ctx, p, seg, block, buf.Bytes(), sums); err != nil {
 		buf.Release()
 		return answer{err: err, from: p}
 	}
-	return answer{buf: buf, from: p}
+	return answer{buf: buf, sums: sums, from: p}
 }
 
 // readTally sums up why copies did not give the bytes.
@@ -279,7 +286,7 @@ func (n *Nodes) headersOf(ctx context.Context, p *peer, limit time.Duration, seg
 	for at = from; at < to; {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(ctx, limit)
-		buf, err := p.node.Index(ctx, seg, at, count)
+		buf, err := interruptible{p.node}.Index(ctx, seg, at, count)
 		cancel()
 		if time.Since(began) < headersTimeout/8 {
 			count = min(2*count, most)
