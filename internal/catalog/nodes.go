@@ -271,7 +271,7 @@ func (c *Catalog) SetNode(ctx context.Context, id atoll.NodeID, state NodeState,
 
 // DrainNode makes a node a draining one, as SetNode does. With remove, it sets Node.Remove. A drain that is
 // under way keeps its heir unless another is named, and stays one that ends in removal.
-// A heir on standby becomes active in the same transaction. The number of active nodes thus never rises, which in
+// An heir on standby becomes active in the same transaction. The number of active nodes thus never rises, which in
 // a small cluster would lead to larger copysets that need both nodes.
 func (c *Catalog) DrainNode(ctx context.Context, id, heir atoll.NodeID, remove bool) error {
 	st := c.State()
@@ -312,8 +312,11 @@ func (c *Catalog) exchangeNodes(ctx context.Context, id, heir atoll.NodeID, remo
 		}
 	}
 	old, next := nodes[0], nodes[1]
+	if next.Remove {
+		return false, fmt.Errorf("node %v is due for removal: %w", heir, atoll.ErrConflict)
+	}
 	old.State, old.Heir, old.Remove = NodeDraining, heir, remove || old.Remove
-	next.State, next.Heir, next.Remove = NodeActive, 0, false
+	next.State, next.Heir = NodeActive, 0
 	w := c.mark()
 	res, ok, err := c.commit(ctx, w, Txn{
 		If:   []Cmp{{Key: got[0].Key, Rev: got[0].Mod}, {Key: got[1].Key, Rev: got[1].Mod}},

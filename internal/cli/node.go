@@ -47,7 +47,8 @@ the old node onto it, wherever failure domains allow. The cluster then removes
 the old node, even if the command has ended.
 
 Given the number of an existing node instead, it only drains the old node onto
-that one, and leaves the removal to you.`,
+that one, and leaves the removal to you. If that node was drained, it becomes
+active again.`,
 		Args:    cobra.ExactArgs(2),
 		Example: "  atoll node replace 3 /mnt/disk4 --wait\n  atoll node replace 3 7",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -60,6 +60,12 @@ func MayDrain(st *catalog.State, id, heir atoll.NodeID) error {
 	return nil
 }
 
+// LacksNodes reports whether one more active node would lead to larger copysets.
+func LacksNodes(st *catalog.State) bool {
+	active := activeNodes(st)
+	return !slices.Equal(sizesWith(st, active), sizesWith(st, active+1))
+}
+
 // HostNodes returns the nodes of a host that are not removed, in ascending order.
 func HostNodes(st *catalog.State, host string) []atoll.NodeID {
 	return slices.DeleteFunc(sortedNodes(st), func(id atoll.NodeID) bool {

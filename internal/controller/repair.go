@@ -171,14 +171,26 @@ func newRepairer(st *catalog.State, now time.Time, after time.Duration) *repaire
 // wantedSizes returns the sizes of copysets that media want and the active nodes allow:
 // those for replicas, and those for replicas or shards.
 func wantedSizes(st *catalog.State) (copies, all []int) {
-	active := 0
+	active := activeNodes(st)
+	return sizes(active, wantedCopies(st), nil), sizesWith(st, active)
+}
+
+// sizesWith returns the sizes of copysets, for replicas or shards, that so many active nodes would have.
+func sizesWith(st *catalog.State, active int) []int {
+	return sizes(active, wantedCopies(st), slices.Collect(maps.Keys(st.Codes)))
+}
+
+func wantedCopies(st *catalog.State) []int {
+	return append(slices.Collect(maps.Keys(st.Copies)), defaultCopies)
+}
+
+func activeNodes(st *catalog.State) (count int) {
 	for _, n := range st.Nodes {
 		if n.State == catalog.NodeActive {
-			active++
+			count++
 		}
 	}
-	wanted := append(slices.Collect(maps.Keys(st.Copies)), defaultCopies)
-	return sizes(active, wanted, nil), sizes(active, wanted, slices.Collect(maps.Keys(st.Codes)))
+	return count
 }
 
 // tooSmall reports whether a set is to get another member. The sizes are wantedSizes'.

@@ -117,7 +117,7 @@ func (v *View) open(ctx context.Context, spec VersionSpec) error {
 				}
 			}
 		}
-		_ = v.opts.Catalog.Unpin(ctx, v.opts.Session, v.pin)
+		_ = v.opts.Catalog.Unpin(context.WithoutCancel(ctx), v.opts.Session, v.pin)
 		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 			return err
 		}

@@ -73,6 +73,27 @@ func testReplaceInSmallCluster(t *testing.T) {
 	}
 }
 
+// The first new disk must take data, although its node cannot replace another alone.
+func TestReplaceTwoOfThreeDisks(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testReplaceTwoOfThreeDisks)
+}
+
+func testReplaceTwoOfThreeDisks(t *testing.T) {
+	dirs := []string{testDir(t), testDir(t)}
+	s, ctx := codedServer(t, 3), t.Context()
+	create(t, s, "v", "")
+	killNodes(t, s, 2, 3)
+	for _, dir := range dirs {
+		succeeds(t)(s.control.AddDisk(ctx, &atollv1.AddDiskRequest{Path: dir, Standby: true}))
+	}
+	for _, id := range []uint32{2, 3} {
+		succeeds(t)(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: id, State: "draining", Heir: id + 2, Remove: true}))
+	}
+	awaitHealthy(t, s)
+}
+
 func TestDisksDeclaredLost(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()

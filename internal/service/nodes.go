@@ -73,7 +73,7 @@ func (b *Backend) AddDisk(ctx context.Context, r *atollv1.AddDiskRequest) (*atol
 		return nil, err
 	}
 	state := catalog.NodeActive
-	if r.Standby {
+	if r.Standby && controller.LacksNodes(b.cat.State()) {
 		state = catalog.NodeDraining
 	}
 	id, err := b.disks.Add(ctx, r.Path, state)
