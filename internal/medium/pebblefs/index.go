@@ -82,6 +82,7 @@ func (x *Index) open(fs vfs.FS, o IndexOptions) error {
 	x.upkeep.init()
 	if err := x.openStore(&po); err != nil {
 		x.upkeep.stop()
+		x.upkeep.closing()
 		return fmt.Errorf("open index: %w", err)
 	}
 	if !x.readOnly {
@@ -240,6 +241,7 @@ func (x *Index) Close(ctx context.Context) error {
 		_ = x.Sync() // Err has it
 	}
 	x.Shorten(ctx)
+	x.upkeep.closing()
 	err := x.DB.Close()
 	if x.fs != nil {
 		x.failure.set(x.fs.Close(ctx))

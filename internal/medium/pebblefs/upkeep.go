@@ -38,6 +38,9 @@ type upkeep struct {
 	wg   sync.WaitGroup
 	kick chan struct{}
 
+	open    context.Context // open ends just before Pebble closes, which may be long after ctx.
+	closing context.CancelFunc
+
 	claim    *volume.Claim                 // claim is nil if the index is not stored in a volume.
 	owed     atomic.Int64                  // owed is how many bytes the index had yet to write at the last measurement.
 	written  atomic.Int64                  // written counts the bytes committed since that measurement.
@@ -49,6 +52,7 @@ type upkeep struct {
 	warned   atomic.Int64                  // warned is when a background error was last logged, in Unix nanoseconds.
 
 	postponed atomic.Bool // Compactions are postponed (ingest.go).
+	failed    atomic.Bool // A compaction has failed, and Pebble is about to report that as a background error.
 	flushing  atomic.Bool // A memtable is being flushed, or will be again.
 
 	reclaim reclaimer
@@ -56,6 +60,7 @@ type upkeep struct {
 
 func (u *upkeep) init() {
 	u.ctx, u.stop = context.WithCancel(context.Background())
+	u.open, u.closing = context.WithCancel(context.Background())
 	u.kick = make(chan struct{}, 1)
 }
 
@@ -82,6 +87,7 @@ func (x *Index) listener() *pebble.EventListener {
 			} else if !errors.Is(info.Err, pebble.ErrCancelledCompaction) {
 				pause := min(retryMin<<min(u.failures.Add(1)-1, 8), retryMax)
 				u.retryAt.Store(time.Now().Add(pause).UnixNano())
+				u.failed.Store(true)
 				x.scheduler.pause()
 			}
 			u.wake()
@@ -92,8 +98,8 @@ func (x *Index) listener() *pebble.EventListener {
 				u.warned.Store(now)
 				x.failure.log.Warn("background work of the index failed; retrying", "err", err)
 			}
-			if now > u.retryAt.Load() { // Otherwise a compaction has failed, and is paused already.
-				_ = retry.Sleep(u.ctx, errorPause)
+			if !u.failed.Swap(false) { // Compactions have a pause of their own, which holds no lock.
+				_ = retry.Sleep(u.open, errorPause)
 			}
 		},
 	}
