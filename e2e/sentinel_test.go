@@ -104,54 +104,58 @@ func (c *sentinelCluster) startGoRedis() {
 
 var localPort = regexp.MustCompile(`laddr=127\.0\.0\.1:(\d+)\s`)
 
-// after makes a change, waits until every client has written at the primary, and returns that server's index.
-func (c *sentinelCluster) after(what string, change func()) (primary int) {
+// after makes a change, waits until every client has written at the master, and returns that server's index.
+func (c *sentinelCluster) after(what string, change func()) (master int) {
 	change()
 	begun, waiting := time.Now(), map[string]int{}
 	for name, out := range c.clients {
 		waiting[name] = len(out.String())
 	}
-	eventually(c.t, "all clients to reach the primary after "+what, func() bool {
-		if primary = c.primary(); primary < 0 {
+	eventually(c.t, "all clients to reach the master after "+what, func() bool {
+		if master = c.master(); master < 0 {
 			return false
 		}
 		for name, from := range waiting {
 			writes := 0
 			for _, match := range localPort.FindAllStringSubmatch(c.clients[name].String()[from:], -1) {
-				if port, _ := strconv.Atoi(match[1]); port > c.ports[primary] && port < c.ports[primary]+sentinelPorts {
+				if port, _ := strconv.Atoi(match[1]); port > c.ports[master] && port < c.ports[master]+sentinelPorts {
 					writes++
 				}
 			}
 			if writes > 1 { // The first line may follow a write at another server.
-				c.t.Logf("%s: %s writes at the primary after %v", what, name, time.Since(begun).Round(100*time.Millisecond))
+				c.t.Logf("%s: %s writes at the master after %v", what, name, time.Since(begun).Round(100*time.Millisecond))
 				delete(waiting, name)
 			}
 		}
 		return len(waiting) == 0
 	})
-	return primary
+	return master
 }
 
-// primary returns the index of the database's primary, or -1 if no running server is known to be it.
-func (c *sentinelCluster) primary() int {
-	info := c.all[slices.IndexFunc(c.all, func(s *server) bool { return s.cmd != nil })].try("db", "info", "sessions", "-o", "json")
-	for i, s := range c.all {
-		if s.cmd != nil && regexp.MustCompile(fmt.Sprintf(`"server":\s*"host%d"`, i+1)).MatchString(info.out) {
-			return i
-		}
+// master returns the index of the server that a running Sentinel names, or -1.
+func (c *sentinelCluster) master() int {
+	port := c.ports[slices.IndexFunc(c.all, func(s *server) bool { return s.cmd != nil })]
+	sentinel := redis.NewSentinelClient(&redis.Options{Addr: fmt.Sprint("127.0.0.1:", port), Username: "alice", Password: "secret", TLSConfig: c.tls})
+	defer sentinel.Close()
+	addr := sentinel.GetMasterAddrByName(c.t.Context(), "sessions").Val()
+	if len(addr) != 2 {
+		return -1
 	}
-	return -1
+	named, _ := strconv.Atoi(addr[1])
+	return slices.IndexFunc(c.ports, func(own int) bool { return named > own && named < own+sentinelPorts })
 }
 
-// moveAndKill checks that the clients follow the primary, and that all their writes are in the named database.
+// moveAndKill checks that the clients outlast moves and their master, and that all their writes are in the named database.
 func (c *sentinelCluster) moveAndKill() {
-	primary := c.after("the start", func() {})
-	primary = c.after("a move", func() { // A successor that is slow to answer fails a move.
-		eventually(c.t, "a move", func() bool { return c.all[0].try("move", "sessions", "--to", c.all[(primary+1)%3].api()).code == 0 })
-	})
-	primary = c.after("a crash", c.all[primary].kill)
+	master := c.after("the start", func() {})
+	for _, to := range []*server{c.all[(master+1)%3], c.all[master]} {
+		master = c.after("a move", func() { // A successor that is slow to answer fails a move.
+			eventually(c.t, "a move", func() bool { return c.all[0].try("move", "sessions", "--to", to.api()).code == 0 })
+		})
+	}
+	master = c.after("a crash", c.all[master].kill)
 
-	o, err := redis.ParseURL(fmt.Sprint("rediss://alice@@sessions:secret@127.0.0.1:", c.ports[primary]))
+	o, err := redis.ParseURL(fmt.Sprint("rediss://alice@@sessions:secret@127.0.0.1:", c.ports[master]))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -164,12 +168,12 @@ func (c *sentinelCluster) moveAndKill() {
 			c.t.Errorf("the database has %d of %d writes of %s: %v", n, acknowledged, name, err)
 		}
 	}
-	if list := c.all[primary].atoll("db", "ls"); strings.Contains(list, "db0") {
+	if list := c.all[master].atoll("db", "ls"); strings.Contains(list, "db0") {
 		c.t.Errorf("a client has written to db0:\n%s", list)
 	}
 }
 
-// go-redis and redis-py find a named database's primary, with TLS and logins, and follow it.
+// go-redis and redis-py find a named database's master, with TLS and logins, and the next one after a crash.
 func TestSentinelClients(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()

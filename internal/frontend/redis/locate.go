@@ -3,6 +3,7 @@ package redis
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"slices"
 	"strconv"
@@ -56,51 +57,89 @@ func (t *topology) others() []*route.Remote {
 	return slices.DeleteFunc(all, func(r *route.Remote) bool { return !suits(&self, &r.Process) })
 }
 
-// choose returns a database's primary if it is among the servers. Otherwise a hash decides, so that all
-// Sentinels send the clients to one server, which then opens the database or forwards to it.
-func choose(servers []*route.Remote, name string, primary atoll.UUID) *route.Remote {
-	if i := slices.IndexFunc(servers, func(r *route.Remote) bool { return r.Process.ID == primary }); i >= 0 {
-		return servers[i]
+// candidates returns the servers that a lookup may name. One that stops is among them, as it is a master until it resigns.
+func (t *topology) candidates() []*route.Remote {
+	self := t.process()
+	all, _ := t.front.env.Router.Servers()
+	all = slices.DeleteFunc(all, func(r *route.Remote) bool {
+		other := r.Process
+		other.Duty.Leaving = false
+		return !suits(&self, &other)
+	})
+	return append(all, &route.Remote{Process: self})
+}
+
+// search is the state of the lookup of one database.
+type search struct {
+	database
+	head       catalog.Head
+	elected    string // elected is the process ID of the master's server, or the zero ID.
+	redirected bool   // redirected says that a server has corrected elected.
+}
+
+// choose returns the elected server, or else the primary. Otherwise a hash decides, so that all Sentinels
+// send the clients to one server, which then opens the database or forwards to it.
+func (s *search) choose(servers []*route.Remote, user string) *route.Remote {
+	name := request(user, s.name).Name
+	rank := func(p *catalog.Process) int {
+		switch {
+		case p.ID.String() == s.elected:
+			return 3
+		case p.Duty.Leaving:
+			return 0
+		case p.ID == s.head.Process:
+			return 2
+		}
+		return 1
 	}
 	weight := func(r *route.Remote) uint64 { return xxhash.Sum64String(r.Process.Wire + " " + name) }
-	return slices.MaxFunc(servers, func(a, b *route.Remote) int { return cmp.Compare(weight(a), weight(b)) })
+	return slices.MaxFunc(servers, func(a, b *route.Remote) int {
+		return cmp.Or(cmp.Compare(rank(&a.Process), rank(&b.Process)), cmp.Compare(weight(a), weight(b)))
+	})
+}
+
+// masterAt describes the database as served by a server.
+func (s *search) masterAt(server *catalog.Process, port int) resp.Master {
+	m := resp.Master{Name: s.name, Addr: net.JoinHostPort(hostOf(server.Sentinel.Addr), strconv.Itoa(port)), Epoch: s.head.Epoch}
+	if s.elected != server.ID.String() && s.elected != (atoll.UUID{}).String() {
+		m.Absent = s.elected
+	}
+	return m
 }
 
 // locate returns an address for each database, ordered by name, and an error if some have none. It opens no database.
 //
-// It names only servers that have just answered. A dead primary keeps its lease for seconds, and node-redis
+// It names only servers that have just answered. A dead master keeps its lease for seconds, and node-redis
 // never gives up on an address.
 func (t *topology) locate(ctx context.Context, user string, list []database) (masters []resp.Master, failed error) {
-	ids := make([]atoll.MediumID, len(list))
-	for i, d := range list {
-		ids[i] = d.id
-	}
-	heads, err := t.front.env.Catalog.HeadsOf(ctx, ids)
+	pending, err := t.beginSearches(ctx, user, list)
 	if err != nil {
 		return nil, err
 	}
-	self := &route.Remote{Process: t.process()}
-	for servers := append(t.others(), self); len(list) > 0; {
-		batches := map[*route.Remote][]database{}
-		for _, d := range list {
-			server := choose(servers, request(user, d.name).Name, heads[d.id].Process)
-			batches[server] = append(batches[server], d)
+	servers := t.candidates()
+	self := servers[len(servers)-1]
+	for len(pending) > 0 {
+		if len(servers) == 0 {
+			return nil, fmt.Errorf("this server is stopping, and no other answers: %w", atoll.ErrUnavailable)
 		}
-		list = nil
+		batches := map[*route.Remote][]*search{}
+		for _, s := range pending {
+			server := s.choose(servers, user)
+			batches[server] = append(batches[server], s)
+		}
+		pending = nil
 		for server, batch := range batches {
 			ports, err := t.portsAt(ctx, server, server == self, user, batch)
-			for i, d := range batch {
-				switch head := heads[d.id]; {
-				case i < len(ports) && ports[i] != 0:
-					isPrimary, primary := server.Process.ID == head.Process, t.front.env.Catalog.State().Processes[head.Process]
-					masters = append(masters, resp.Master{
-						Name: d.name, Addr: net.JoinHostPort(hostOf(server.Process.Sentinel.Addr), strconv.Itoa(ports[i])), Epoch: head.Epoch,
-						RemotePrimary: isPrimary && server != self, Provisional: !isPrimary && primary.Sentinel.Addr != "",
-					})
-				case server == self:
+			for i, s := range batch {
+				switch served := i < len(ports) && ports[i].Number != 0; {
+				case served && t.learn(s, &server.Process, ports[i].Elected):
+					pending = append(pending, s)
+				case served:
+					masters = append(masters, s.masterAt(&server.Process, ports[i].Number))
+				case server == self && !t.resigned.Load():
 					failed = err
 				default:
-					list = append(list, d)
+					pending = append(pending, s)
 					servers = slices.DeleteFunc(servers, func(r *route.Remote) bool { return r == server })
 				}
 			}
@@ -110,23 +149,57 @@ func (t *topology) locate(ctx context.Context, user string, list []database) (ma
 	return masters, failed
 }
 
-// portsAt has a server listen for some databases. After an error, ports may be missing or 0.
-func (t *topology) portsAt(ctx context.Context, server *route.Remote, local bool, user string, list []database) ([]int, error) {
-	names := make([]string, len(list))
+// beginSearches reads what the catalog knows of some databases.
+func (t *topology) beginSearches(ctx context.Context, user string, list []database) ([]*search, error) {
+	ids := make([]atoll.MediumID, len(list))
 	for i, d := range list {
-		names[i] = d.name
+		ids[i] = d.id
+	}
+	heads, err := t.front.env.Catalog.HeadsOf(ctx, ids)
+	if err != nil {
+		return nil, err
+	}
+	searches, leaders := make([]*search, len(list)), t.front.env.Catalog.State().Leaders
+	for i, d := range list {
+		searches[i] = &search{database: d, head: heads[d.id], elected: leaders[t.election(user, d.name)].String()}
+	}
+	return searches, nil
+}
+
+// learn notes whom a server takes for elected, and reports whether to choose again. That is so once, if
+// another Sentinel has had another server elected meanwhile.
+func (t *topology) learn(s *search, asked *catalog.Process, elected string) (again bool) {
+	if elected == "" || elected == s.elected {
+		return false
+	}
+	t.doubt() // One of the two servers sees the catalog late.
+	again = elected != asked.ID.String() && !s.redirected
+	s.elected, s.redirected = elected, true
+	return again
+}
+
+// doubt has the masters of subscribers located again.
+func (t *topology) doubt() {
+	select {
+	case t.doubts <- struct{}{}:
+	default:
+	}
+}
+
+// portsAt has a server listen for some databases. After an error, ports may be missing or 0.
+func (t *topology) portsAt(ctx context.Context, server *route.Remote, local bool, user string, list []*search) ([]resp.Port, error) {
+	names := make([]string, len(list))
+	for i, s := range list {
+		names[i] = s.name
 	}
 	if local {
-		return t.ports.open(ctx, user, names)
+		return t.serve(ctx, user, names)
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	ports, err := (&resp.Elsewhere{Connect: server.Dialer(ALPN)}).Ports(ctx, user, names)
 	if err != nil {
-		select {
-		case t.unanswered <- struct{}{}:
-		default:
-		}
+		t.doubt()
 	}
 	return ports, err
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/route"
 )
 
 func TestClientHost(t *testing.T) {
@@ -41,6 +42,22 @@ func TestUnsuitableServers(t *testing.T) {
 		if change(&other); suits(&self, &other) != (what == "") {
 			t.Errorf("a server with %q is misjudged", what)
 		}
+	}
+}
+
+// A Sentinel that sees the catalog late follows the asked server's word to the winner of the election, but only once.
+func TestSearchLearnsTheWinner(t *testing.T) {
+	primary, winner := &route.Remote{Process: catalog.Process{ID: atoll.UUID{1}}}, &route.Remote{Process: catalog.Process{ID: atoll.UUID{2}}}
+	servers, sentinel := []*route.Remote{primary, winner}, new(topology)
+	s := &search{head: catalog.Head{Process: primary.Process.ID}, elected: atoll.UUID{}.String()}
+	if sentinel.learn(s, &primary.Process, "") || s.choose(servers, "root") != primary {
+		t.Error("a primary of release 0.3.0 is passed over")
+	}
+	if !sentinel.learn(s, &primary.Process, winner.Process.ID.String()) || s.choose(servers, "root") != winner {
+		t.Error("the winner is not asked")
+	}
+	if sentinel.learn(s, &winner.Process, primary.Process.ID.String()) {
+		t.Error("two servers can refer to each other without end")
 	}
 }
 

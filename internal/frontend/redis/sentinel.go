@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -30,8 +32,9 @@ type topology struct {
 	self    catalog.Sentinel
 	ports   portSet
 	listing singleflight.Group // listing lets concurrent clients share one read of all media.
-	// unanswered tells Watch that a server was passed over. It may only have been slow, which no event would show.
-	unanswered chan struct{}
+	// doubts tells Watch that a lookup's answer may change without an event, as when a server was only slow.
+	doubts   chan struct{}
+	resigned atomic.Bool // resigned says that this server stops, and is no master any more.
 }
 
 var _ resp.Topology = (*topology)(nil)
@@ -49,7 +52,7 @@ func (s *Frontend) newTopology(l *listen.Listener) *topology {
 		self:  catalog.Sentinel{Addr: net.JoinHostPort(s.cfg.Host, port), TLS: l.Policy.TLS, Login: l.Policy.Login || s.cfg.Login},
 		ports: portSet{front: s, host: hostOf(s.cfg.Addr), opening: semaphore.NewWeighted(1)},
 
-		unanswered: make(chan struct{}, 1),
+		doubts: make(chan struct{}, 1),
 	}
 	t.ports.databases = t.allDatabases
 	return t
@@ -74,6 +77,7 @@ func (t *topology) start() (stop func()) {
 	return func() {
 		cancel()
 		wg.Wait()
+		t.yield()
 	}
 }
 
@@ -193,8 +197,8 @@ func (t *topology) locateSome(ctx context.Context, user string, list []database)
 }
 
 // Ports implements resp.Topology.
-func (t *topology) Ports(ctx context.Context, user string, names []string) []int {
-	ports, err := t.ports.open(ctx, user, names)
+func (t *topology) Ports(ctx context.Context, user string, names []string) []resp.Port {
+	ports, err := t.serve(ctx, user, names)
 	if err != nil {
 		t.front.env.Log.Debug("port of a database not opened", "user", user, "err", err)
 	}
@@ -224,15 +228,15 @@ func (t *topology) Watch(ctx context.Context, changed func()) {
 			env.Log.Debug("watch of databases restarted", "err", err)
 		}
 	})
-	for known, leases := []string(nil), 0; ctx.Err() == nil; {
+	for known, last := []string(nil), new(catalog.State); ctx.Err() == nil; {
 		next := env.Catalog.Changed()
-		if now, count := t.Sentinels(), len(env.Catalog.State().Processes); !slices.Equal(now, known) || count != leases {
-			known, leases = now, count
+		if now, st := t.Sentinels(), env.Catalog.State(); !slices.Equal(now, known) || len(st.Processes) != len(last.Processes) || !maps.Equal(st.Leaders, last.Leaders) {
+			known, last = now, st
 			changed()
 		}
 		select {
 		case <-next:
-		case <-t.unanswered:
+		case <-t.doubts:
 			changed()
 		case <-ctx.Done():
 		}

@@ -6,12 +6,8 @@ import (
 	"net"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -173,51 +169,6 @@ func testSentinelReusesPorts(t *testing.T) {
 	c.wantFlat(addr["b"], "SENTINEL get-master-addr-by-name other")
 }
 
-// go-redis closes its connections when the master moves, and repeats the commands that have no reply.
-func TestMoveRepeatsNoCommandOfGoRedis(t *testing.T) {
-	tiertest.Extended(t)
-	t.Parallel()
-	virtualtest.Run(t, testMoveRepeatsNoCommandOfGoRedis)
-}
-
-func testMoveRepeatsNoCommandOfGoRedis(t *testing.T) {
-	from := start(t, sentinelConfig(t, unusedPorts(t, 2), "--disk", testDir(t)), server.Options{})
-	to := start(t, sentinelConfig(t, unusedPorts(t, 2), clienttest.GatewayFlags(t, from)...), server.Options{})
-	createNamed(t, from, "jobs", "")
-	for _, s := range []*server.Server{from, to} {
-		c := dialRedis(t, s)
-		eventually(t, "the other Sentinel", func() bool { return c.flat("SENTINEL sentinels jobs") != "*0" })
-	}
-	moveTo(t, from, "jobs", from)
-	client := redis.NewFailoverClient(&redis.FailoverOptions{Dialer: virtualtest.DialContext, MasterName: "jobs", SentinelAddrs: []string{from.RedisAddr()}, ReadTimeout: patience, MaxRetries: 20})
-	defer client.Close()
-	var done atomic.Bool
-	var calls atomic.Int64
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer done.Store(true)
-	for i := range 8 {
-		wg.Go(func() {
-			for want := int64(1); !done.Load(); want++ {
-				if got, err := client.Incr(t.Context(), fmt.Sprint(i)).Result(); got != want {
-					t.Errorf("INCR number %d gives %d: %v", want, got, err)
-					return
-				}
-				calls.Add(1)
-			}
-		})
-	}
-	for moves := 0; ; moves++ {
-		before := calls.Load()
-		eventually(t, "further writes", func() bool { return calls.Load() > before+200 || t.Failed() })
-		if moves == 4 {
-			return
-		}
-		moveTo(t, from, "jobs", to)
-		from, to = to, from
-	}
-}
-
 // Two servers of one machine share a range of ports, and a third is no Sentinel.
 func TestSentinel(t *testing.T) {
 	tiertest.Standard(t)
@@ -250,7 +201,6 @@ func testSentinel(t *testing.T) {
 			c.want("+OK", "AUTH default@@jobs anything")
 			staysInJobs(c)
 		}
-		moveTo(t, first, "jobs", first) // Another server could redirect the client midway.
 		staysInJobs(dialMaster(t, dialRedis(t, first).master("jobs")))
 		dialRedis(t, first).want("numbered", "GET k")
 	})
@@ -313,35 +263,18 @@ func staysInJobs(c *redisClient) {
 	c.wantFlat("master :0 *0", "ROLE")
 }
 
-func sentinelMove(t *testing.T, from, to *server.Server) {
-	moveTo(t, from, "jobs", from)
-	alice, bob := dialRedis(t, from), dialRedis(t, from)
-	alice.want("+OK", "AUTH alice a")
-	bob.want("+OK", "AUTH bob b")
-	before := alice.master("jobs")
-	alice.wantFlat("subscribe +switch-master :1", "SUBSCRIBE +switch-master")
-	bob.wantFlat("psubscribe * :1", "PSUBSCRIBE *")
-	client, inMulti := dialMaster(t, before), dialMaster(t, before)
+// sentinelMove checks that a move changes neither the master nor its connections, and causes no event.
+func sentinelMove(t *testing.T, first, second *server.Server) {
+	events := subscribeToSwitches(t, first)
+	master := dialRedis(t, first).master("jobs")
+	client, inMulti := dialMaster(t, master), dialMaster(t, master)
 	inMulti.want("+OK", "MULTI")
-
-	moveTo(t, from, "jobs", to)
-	after := dialRedis(t, to).master("jobs")
-	eventually(t, "the event", func() bool { return alice.flatReply() == "message +switch-master jobs "+before+" "+after })
-	eventually(t, "the end of a forwarded connection", func() bool {
-		client.SetDeadline(time.Now().Add(patience))
-		fmt.Fprint(client, "EXISTS k\r\n")
-		_, err := client.Reader.ReadString('\n')
-		if err != nil && err != io.EOF {
-			t.Errorf("the connection did not end cleanly: %v", err)
-		}
-		return err != nil
-	})
-	fmt.Fprint(client, "SET k dropped\r\n")
+	for _, to := range []*server.Server{first, second, first} {
+		moveTo(t, first, "jobs", to)
+		dialRedis(t, to).wantFlat(master, "SENTINEL get-master-addr-by-name jobs")
+		client.want("named", "GET k")
+	}
 	inMulti.want("+QUEUED", "GET k")
 	inMulti.wantFlat("named", "EXEC")
-	for reply := bob.flat("PING"); reply != "pong "; reply = bob.flatReply() {
-		if strings.Contains(reply, "jobs") {
-			t.Errorf("bob hears %s", reply)
-		}
-	}
+	events.wantFlat("pong ", "PING")
 }

@@ -378,8 +378,6 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 	c.await(c.dbName, create, again, func(err error) {
 		there := errors.As(err, new(*Elsewhere))
 		switch {
-		case there && c.repeatsAtSwitch():
-			c.redirectOr(func() { c.goFar(create, again, c.refuseOpening) })
 		case there && !c.relayed:
 			c.goFar(create, again, c.refuseOpening)
 		case there, c.relayed && errors.Is(err, atoll.ErrClosed): // the other server is to look for it

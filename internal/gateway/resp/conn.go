@@ -96,9 +96,8 @@ type conn struct {
 	failures  *int64        // counts the request that runs if it fails; nil after its first error
 	rethrows  bool          // the error being sent was counted when a script's command failed
 
-	bound      string // bound is the database that the port or a login has named (bound.go).
-	master     string // master is the database whose port the client came to (sentinel.go).
-	redirected bool   // redirected closes the connection between two commands (switchmaster.go).
+	bound  string // bound is the database that the port or a login has named (bound.go).
+	master string // master is the database whose port the client came to (sentinel.go).
 
 	watchedIn []string // The client has sent WATCH in these databases (colocate.go).
 
@@ -160,7 +159,7 @@ func (c *conn) goOn() {
 			return
 		}
 	}
-	if !c.more {
+	if !c.more || c.holdInput() {
 		return
 	}
 	n, errno := c.readTransport(c.l.buf)
@@ -406,8 +405,6 @@ func (c *conn) flush() {
 		c.close()
 	} else if paused || c.long.going != nil || len(c.parser.rest) > 0 && c.parser.pos == 0 {
 		c.l.again = append(c.l.again, c)
-	} else if c.master != "" {
-		c.followPrimary()
 	}
 }
 

@@ -31,7 +31,7 @@
 // Every command passes conn.execute, which counts it (stats.go), shows it to monitors (monitor.go)
 // and notes the keys that its client may cache (tracking.go).
 //
-// The server is also a Sentinel, whose masters are the databases (sentinel.go, switchmaster.go).
+// The server is also a Sentinel, whose masters are the databases (sentinel.go, switchmaster.go, yield.go).
 //
 // TLS is spoken by two goroutines for each connection, which pass the plain bytes
 // to the loop through a pair of sockets.

@@ -65,13 +65,7 @@ func (s *Server) pins(d *db.DB) bool {
 }
 
 // pins reports whether the client watches keys of a database, or is in a long command that may use it.
-// A Sentinel client pins its database too, because a move ends its connection.
 func (c *conn) pins(d *db.DB) bool {
-	if c.master != "" {
-		if o := c.l.s.known(c.user, c.master); o != nil && o.DB == d {
-			return true
-		}
-	}
 	if c.away && c.last == "sync" || slices.ContainsFunc(c.watched, func(w watch) bool { return w.db == d }) {
 		return true
 	}

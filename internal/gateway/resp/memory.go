@@ -42,7 +42,7 @@ type memory struct {
 	refusal error // refusal is the last wait's error, until it is reported.
 	granted bool  // The last wait succeeded, and nothing was done since.
 	paused  bool  // No more commands run until the replies have left.
-	discard bool  // The client was refused or redirected, and its input is dropped.
+	discard bool  // The client was refused, and its input is dropped.
 }
 
 // need returns the claim that is needed for more bytes of further input and out bytes of output.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,8 +21,10 @@ const (
 	// lookupTimeout bounds a call of a Topology.
 	lookupTimeout = 5 * time.Second
 	// sentinelPorts is the subcommand by which another server calls Topology.Ports. Its arguments are
-	// the names, and its reply is a simple string of their ports, separated by spaces.
+	// the names, and its reply is a simple string of their ports, electedWord, and each Port.Elected, separated
+	// by spaces. Release 0.3.0 sends and reads only the ports.
 	sentinelPorts = "atoll-ports"
+	electedWord   = "elected"
 )
 
 // Master says where the clients of a database should connect.
@@ -29,11 +32,16 @@ type Master struct {
 	Name  string
 	Addr  string // Addr is the host and port that serve this name.
 	Epoch atoll.Epoch
-	// RemotePrimary says that Addr belongs to the database's primary, and that this is another server.
-	RemotePrimary bool
-	// Provisional says that Addr stands in for a primary that still has its lease. It is not announced,
+	// Absent is the elected server, if Addr stands in for one that still has its lease. A stand-in is not announced,
 	// because clients may be reconnecting, and ioredis gives up for good if an event interrupts that.
-	Provisional bool
+	Absent string
+}
+
+// Port is a server's answer for one name.
+type Port struct {
+	Number int // Number is 0 after a failure.
+	// Elected is the process ID of the master's server, or the zero ID. It is empty if the answer is from release 0.3.0.
+	Elected string
 }
 
 // Topology tells a Sentinel about the cluster. Its methods are called concurrently. It treats a
@@ -45,8 +53,8 @@ type Topology interface {
 	Masters(ctx context.Context, user string) ([]Master, error)
 	// Monitored locates the databases that have a port already.
 	Monitored(ctx context.Context, user string) ([]Master, error)
-	// Ports has this server serve some names, and returns their ports; 0 stands for a failure.
-	Ports(ctx context.Context, user string, names []string) []int
+	// Ports has this server serve some names, and become the master of those that have none.
+	Ports(ctx context.Context, user string, names []string) []Port
 	// Sentinels returns the addresses of the other servers. It does not wait.
 	Sentinels() []string
 	// Watch calls changed whenever a master may have changed, until ctx ends.
@@ -68,18 +76,11 @@ func (s *Server) ServeMaster(ln net.Listener, name string) error {
 
 // bindToPort binds a new client to the database whose port it came to, if any.
 func (c *conn) bindToPort() {
-	if c.master = c.l.s.masterAt(c.at); c.master != "" {
+	_, port, _ := net.SplitHostPort(c.at)
+	if name, ok := c.l.s.masterPorts.Load(port); ok {
+		c.master = name.(string)
 		c.bound, c.dbName = c.master, c.master
 	}
-}
-
-// masterAt returns the name of the database whose port a local address has, or "".
-func (s *Server) masterAt(addr string) string {
-	_, port, _ := net.SplitHostPort(addr)
-	if name, ok := s.masterPorts.Load(port); ok {
-		return name.(string)
-	}
-	return ""
 }
 
 func (c *conn) sentinel(_ *db.Tx, a [][]byte) {
@@ -203,13 +204,16 @@ func (c *conn) answerPorts(args [][]byte) {
 	c.leaveFor(func() func() {
 		ctx, cancel := context.WithTimeout(s.running, lookupTimeout)
 		defer cancel()
-		ports := s.o.Topology.Ports(ctx, user, names)
-		return func() { c.status(strings.Trim(fmt.Sprint(ports), "[]")) }
+		var numbers, elected []string
+		for _, port := range s.o.Topology.Ports(ctx, user, names) {
+			numbers, elected = append(numbers, strconv.Itoa(port.Number)), append(elected, port.Elected)
+		}
+		return func() { c.status(strings.Join(slices.Concat(numbers, []string{electedWord}, elected), " ")) }
 	})
 }
 
 // Ports calls Topology.Ports at the other server. The caller has authorized the user.
-func (e *Elsewhere) Ports(ctx context.Context, user string, names []string) ([]int, error) {
+func (e *Elsewhere) Ports(ctx context.Context, user string, names []string) ([]Port, error) {
 	request := [][]byte{[]byte("sentinel"), []byte(sentinelPorts)}
 	for _, name := range names {
 		request = append(request, []byte(name))
@@ -218,13 +222,17 @@ func (e *Elsewhere) Ports(ctx context.Context, user string, names []string) ([]i
 	if err != nil {
 		return nil, fmt.Errorf("ask for the ports of databases: %w", err)
 	}
-	var ports []int
-	for field := range strings.FieldsSeq(strings.TrimPrefix(string(reply), "+")) {
-		port, err := strconv.ParseUint(field, 10, 16)
+	numbers, rest, _ := strings.Cut(strings.TrimPrefix(string(reply), "+"), electedWord)
+	elected := strings.Fields(rest)
+	var ports []Port
+	for i, field := range strings.Fields(numbers) {
+		number, err := strconv.ParseUint(field, 10, 16)
 		if err != nil {
 			break
 		}
-		ports = append(ports, int(port))
+		if ports = append(ports, Port{Number: int(number)}); i < len(elected) {
+			ports[i].Elected = elected[i]
+		}
 	}
 	if len(ports) != len(names) {
 		return nil, fmt.Errorf("ask for the ports of databases: reply %.128q: %w", reply, atoll.ErrUnavailable)

@@ -126,6 +126,7 @@ type Server struct {
 
 	masterPorts sync.Map // masterPorts maps each port of ServeMaster to its name.
 	switches    switches // Only the loop uses switches.
+	yielding    bool     // yielding is set in the loop by YieldMasters.
 
 	nextID atomic.Int64
 	count  atomic.Int64 // clients
@@ -407,10 +408,7 @@ func (s *Server) serveTLS(tc *tls.Conn, relayed bool) {
 			io.Copy(outer, in)
 			outer.(interface{ CloseWrite() error }).CloseWrite()
 		})
-		_, err = io.Copy(tc, outer) // ends when the loop closes its side
-		if err == nil && !relayed && s.masterAt(address(tc.LocalAddr())) != "" {
-			s.lingerTLS(tc, &wg)
-		}
+		io.Copy(tc, outer) // ends when the loop closes its side
 		tc.Close()
 		wg.Wait()
 	})

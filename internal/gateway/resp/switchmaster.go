@@ -2,18 +2,15 @@ package resp
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
 	"maps"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/retry"
 )
 
-// Sentinel clients learn of a new primary in two ways. Some subscribe to events. The others ask again
-// only when their connection ends, so a server that forwards their commands closes it.
+// Some Sentinel clients ask for a master once, and then rely on events. Others drop their connections at an event, and
+// repeat the unanswered commands. So a master changes only when its server fails or stops (yield.go).
 
 const (
 	switchChannel = "+switch-master"
@@ -23,12 +20,6 @@ const (
 	announcePause = 250 * time.Millisecond
 	// maxAnnouncePause is the limit to which failed lookups lengthen that time.
 	maxAnnouncePause = 2 * time.Second
-	// redirectPause is the least time between two lookups for the forwarded clients of a master.
-	redirectPause = time.Second
-	// redirectAgain is the least time between two redirects to the same primary.
-	redirectAgain = time.Minute
-	// lingerFor is how long a redirected client has to read its last replies and close the connection.
-	lingerFor = 10 * time.Second
 )
 
 // switches is the loop's state for changes of masters.
@@ -41,13 +32,6 @@ type switches struct {
 type masterState struct {
 	addr     string
 	lookedUp time.Time // lookedUp is when the lookup of addr began.
-
-	nextCheck    time.Time // nextCheck is when followPrimary may look again.
-	redirected   Master    // redirected is where clients were last sent.
-	redirectedAt time.Time
-
-	refused   Master // refused is the primary for which redirectOr has last closed connections.
-	refusedAt time.Time
 }
 
 func (s *Server) masterState(user, name string) *masterState {
@@ -72,7 +56,7 @@ func (s *Server) locate(user string, find lookup) ([]Master, error) {
 	}
 	s.l.post(func() {
 		for _, m := range masters {
-			if known := s.masterState(user, m.Name); begun.After(known.lookedUp) && (!m.Provisional || known.addr == "") {
+			if known := s.masterState(user, m.Name); begun.After(known.lookedUp) && (m.Absent == "" || known.addr == "") {
 				if known.addr != "" && known.addr != m.Addr {
 					s.hub(user).announce(known.addr, m)
 				}
@@ -186,102 +170,4 @@ func (s *Server) sentinelAudience() (users []string) {
 		s.switches.wake = nil
 	}
 	return users
-}
-
-// followPrimary is called when a client of a master's port has been sent all replies. If its commands
-// are forwarded, it finds out whether the client could connect to the primary instead.
-func (c *conn) followPrimary() {
-	if c.closeIfRedirected(); c.far == nil || c.dbName != c.master {
-		return
-	}
-	s, user, name := c.l.s, c.user, c.master
-	known, now := s.masterState(user, name), time.Now()
-	if now.Before(known.nextCheck) {
-		return
-	}
-	known.nextCheck = now.Add(redirectPause)
-	s.l.wg.Go(func() {
-		// After a failure, a later command leads to another lookup.
-		if found, _ := s.locate(user, s.byName(name)); len(found) == 1 && found[0].RemotePrimary {
-			s.l.post(func() { s.redirect(user, found[0]) })
-		}
-	})
-}
-
-// repeatsAtSwitch reports whether the client is go-redis in Sentinel mode. When that learns of a new master, it
-// closes its connections to the old one, and sends their unanswered commands again.
-func (c *conn) repeatsAtSwitch() bool {
-	return c.master != "" && c.master == c.dbName && strings.HasPrefix(c.library.name, "go-redis")
-}
-
-// redirectOr closes the connection without running its command if Sentinels have just begun to name a remote
-// primary. A client that comes later has been sent here by its Sentinel, so forward runs.
-func (c *conn) redirectOr(forward func()) {
-	s, user, name := c.l.s, c.user, c.master
-	c.leaveFor(func() func() {
-		found, _ := s.locate(user, s.byName(name))
-		return func() {
-			if c.half || len(found) == 1 && found[0].RemotePrimary && s.masterState(user, name).refuses(found[0]) {
-				c.leave()
-			} else {
-				forward()
-			}
-		}
-	})
-}
-
-// refuses reports whether redirectPause has not passed since it was first called with this primary.
-func (m *masterState) refuses(to Master) bool {
-	if m.refused != to {
-		m.refused, m.refusedAt = to, time.Now()
-	}
-	return time.Since(m.refusedAt) < redirectPause
-}
-
-// redirect disconnects a user's clients of a master. It seldom does so twice in an epoch: a client that
-// comes back has been told to by its Sentinel, and may be told so again.
-func (s *Server) redirect(user string, to Master) {
-	known := s.masterState(user, to.Name)
-	if known.redirected == to && time.Since(known.redirectedAt) < redirectAgain {
-		return
-	}
-	known.redirected, known.redirectedAt = to, time.Now()
-	for _, c := range s.l.conns {
-		if c.user == user && c.master == to.Name && c.dbName == to.Name {
-			c.redirected = true
-			c.closeIfRedirected()
-		}
-	}
-}
-
-// closeIfRedirected closes a redirected connection, unless it would lose a reply, a transaction or messages.
-func (c *conn) closeIfRedirected() {
-	switch {
-	case !c.redirected || c.mem.discard:
-	case c.in || c.more || c.stopped() || len(c.out) > 0 || len(c.parser.rest) > 0:
-	case c.far != nil && (len(c.far.starts) > 0 || c.far.watching):
-	case c.multi != nil || len(c.watched) > 0 || c.subs.count() > 0 || c.monitoring || c.mute != muting{}:
-	default:
-		c.linger()
-	}
-}
-
-// linger ends the output, and drops the input until the client closes. A closed socket would answer
-// further requests with a reset, which can destroy the replies to commands that have run.
-func (c *conn) linger() {
-	c.endTracking()
-	c.leaveFar()
-	c.mem.discard = true
-	c.shutdownTransport()
-	time.AfterFunc(lingerFor, func() { c.l.post(c.close) })
-}
-
-// lingerTLS passes the end of the output on to a TLS client, and waits for the goroutine that reads its input.
-func (s *Server) lingerTLS(tc *tls.Conn, reader *sync.WaitGroup) {
-	ctx, cancel := context.WithTimeout(s.running, lingerFor)
-	defer cancel()
-	if tc.CloseWrite() == nil {
-		defer context.AfterFunc(ctx, func() { _ = tc.NetConn().Close() })()
-		reader.Wait()
-	}
 }

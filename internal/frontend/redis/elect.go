@@ -1,0 +1,126 @@
+package redis
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/gateway/resp"
+)
+
+// The first server that a Sentinel asks for a name is elected in the catalog, and stays the master until it stops or
+// loses its lease. All Sentinels thus agree on an address that moves and the opening of a database leave alone.
+
+const (
+	electionPrefix = "sentinel-"
+	// electTimeout bounds the elections of one lookup, so that a Sentinel still gets its answer in time.
+	electTimeout = askTimeout / 2
+	// resignTimeout bounds the resignations at a stop. The end of the lease does the rest.
+	resignTimeout = 2 * time.Second
+	// parallelElections is how many elections one call changes at a time.
+	parallelElections = 16
+)
+
+// electionsOf returns how the names of a port's elections begin.
+func electionsOf(name string) string {
+	return fmt.Sprintf("%s%016x-", electionPrefix, xxhash.Sum64String(name))
+}
+
+// election names the election for a user's database. Servers that differ in TLS or logins have separate masters.
+func (t *topology) election(user, name string) string {
+	return fmt.Sprintf("%s%016x", electionsOf(name), xxhash.Sum64String(fmt.Sprint(t.self.TLS, t.self.Login, request(user, name).Name)))
+}
+
+// serve opens the ports of some names, and stands for those that have no master. After an error, ports may be 0.
+func (t *topology) serve(ctx context.Context, user string, names []string) ([]resp.Port, error) {
+	numbers, err := make([]int, len(names)), fmt.Errorf("this server is stopping: %w", atoll.ErrUnavailable)
+	if !t.resigned.Load() {
+		numbers, err = t.ports.open(ctx, user, names)
+	}
+	ctx, cancel := context.WithTimeout(ctx, electTimeout)
+	defer cancel()
+	var campaigns sync.WaitGroup
+	slots := make(chan struct{}, parallelElections)
+	ports, vacant := make([]resp.Port, len(names)), false
+	for i, name := range names {
+		election := t.election(user, name)
+		leader := t.front.env.Catalog.State().Leaders[election]
+		if ports[i] = (resp.Port{Number: numbers[i], Elected: leader.String()}); leader.IsZero() && numbers[i] != 0 && ctx.Err() == nil {
+			vacant = true
+			slots <- struct{}{}
+			campaigns.Go(func() {
+				ports[i].Elected = t.campaign(ctx, election).String()
+				<-slots
+			})
+		}
+	}
+	if campaigns.Wait(); vacant {
+		t.resignUnserved(ctx)
+	}
+	return ports, err
+}
+
+// campaign returns the winner of an election, or zero if ctx ends first.
+func (t *topology) campaign(ctx context.Context, election string) atoll.UUID {
+	cat, session := t.front.env.Catalog, t.front.env.Session()
+	ctx, cancel := context.WithCancel(ctx)
+	var watch sync.WaitGroup
+	watch.Go(func() { // Campaign itself would wait for the winner to resign.
+		defer cancel()
+		for changed := cat.Changed(); cat.State().Leaders[election].IsZero() && ctx.Err() == nil; changed = cat.Changed() {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		}
+	})
+	_, err := cat.Campaign(ctx, session, election)
+	cancel()
+	if watch.Wait(); err == nil {
+		return session.ID()
+	}
+	return cat.State().Leaders[election]
+}
+
+// resignUnserved gives up the names that have lost their ports, so that the range of ports bounds the elections.
+func (t *topology) resignUnserved(ctx context.Context) {
+	served := map[string]bool{}
+	for name := range t.ports.serving.Range {
+		served[electionsOf(name.(string))] = true
+	}
+	t.resign(ctx, func(election string) bool { return !served[election[:strings.LastIndex(election, "-")+1]] })
+}
+
+// resign gives up some of the elections that this server has won.
+func (t *topology) resign(ctx context.Context, chosen func(election string) bool) {
+	cat, session := t.front.env.Catalog, t.front.env.Session()
+	var resignations errgroup.Group
+	resignations.SetLimit(parallelElections)
+	for election, leader := range cat.State().Leaders {
+		if leader == session.ID() && strings.HasPrefix(election, electionPrefix) && chosen(election) {
+			resignations.Go(func() error { return cat.Abdicate(ctx, session, election) })
+		}
+	}
+	if err := resignations.Wait(); err != nil {
+		t.front.env.Log.Debug("Sentinel master not given up", "err", err)
+	}
+}
+
+// yield passes this server's masters and their clients on to other servers, before it stops.
+func (t *topology) yield() {
+	if len(t.others()) == 0 {
+		return
+	}
+	t.front.gateway.YieldMasters(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), resignTimeout)
+		defer cancel()
+		t.resigned.Store(true)
+		t.resign(ctx, func(string) bool { return true })
+	})
+}
