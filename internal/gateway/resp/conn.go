@@ -96,8 +96,9 @@ type conn struct {
 	failures  *int64        // counts the request that runs if it fails; nil after its first error
 	rethrows  bool          // the error being sent was counted when a script's command failed
 
-	bound  string // bound is the database that the port or a login has named (bound.go).
-	master string // master is the database whose port the client came to (sentinel.go).
+	bound  string  // bound is the database that the port or a login has named (bound.go).
+	master string  // master is the database whose port the client came to (sentinel.go).
+	told   *Master // told is the last address that the client has asked for, until it subscribes (switchmaster.go).
 
 	watchedIn []string // The client has sent WATCH in these databases (colocate.go).
 

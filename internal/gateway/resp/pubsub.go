@@ -74,7 +74,7 @@ func (c *conn) subscribe(_ *db.Tx, a [][]byte) {
 			all[key] = make(map[*conn]struct{})
 		}
 		all[key][c] = struct{}{}
-		c.l.s.wakeAnnouncer(ch)
+		c.wakeAnnouncer(ch)
 		c.subscribed(name, ch, prefix != "")
 	}
 	c.awaitLinks(c.user)

@@ -32,7 +32,9 @@ type Master struct {
 	Name  string
 	Addr  string // Addr is the host and port that serve this name.
 	Epoch atoll.Epoch
-	// Absent is the elected server, if Addr stands in for one that still has its lease. A stand-in is not announced,
+	// Server is the process ID of the server at Addr.
+	Server string
+	// Absent is that of the elected server, if Addr stands in for one that still has its lease. A stand-in is not announced,
 	// because clients may be reconnecting, and ioredis gives up for good if an event interrupts that.
 	Absent string
 }
@@ -101,6 +103,7 @@ func (c *conn) sentinel(_ *db.Tx, a [][]byte) {
 		})
 	case is(sub, "get-master-addr-by-name") && len(a) == 3:
 		c.withMaster(a[2], c.nullArray, func(m Master) {
+			c.told = &m
 			host, port := c.reachable(m.Addr)
 			c.list([][]byte{[]byte(host), []byte(port)})
 		})
@@ -148,7 +151,7 @@ func (c *conn) withMaster(name []byte, missing func(), found func(Master)) {
 func (c *conn) lookUp(find lookup, reply func([]Master)) {
 	s, user := c.l.s, c.user
 	c.leaveFor(func() func() {
-		masters, err := s.locate(user, find)
+		masters, err := s.locate(user, find, true)
 		return func() {
 			switch {
 			case err == nil:

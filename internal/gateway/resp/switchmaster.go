@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/retry"
@@ -30,8 +31,8 @@ type switches struct {
 
 // masterState is what this server knows of one user's master.
 type masterState struct {
-	addr     string
-	lookedUp time.Time // lookedUp is when the lookup of addr began.
+	given    map[string]Master // given has, by address, the answers that clients may rely on until an event withdraws them.
+	lookedUp time.Time         // lookedUp is when the latest lookup began.
 }
 
 func (s *Server) masterState(user, name string) *masterState {
@@ -40,13 +41,14 @@ func (s *Server) masterState(user, name string) *masterState {
 		s.switches.masters = map[alias]*masterState{}
 	}
 	if s.switches.masters[key] == nil {
-		s.switches.masters[key] = new(masterState)
+		s.switches.masters[key] = &masterState{given: map[string]Master{}}
 	}
 	return s.switches.masters[key]
 }
 
-// locate runs a lookup outside of the loop, and has the loop announce what has changed.
-func (s *Server) locate(user string, find lookup) ([]Master, error) {
+// locate runs a lookup outside of the loop, and has the loop announce what has changed. forClient says that a
+// client gets the result.
+func (s *Server) locate(user string, find lookup, forClient bool) ([]Master, error) {
 	ctx, cancel := context.WithTimeout(s.running, lookupTimeout)
 	defer cancel()
 	begun := time.Now()
@@ -56,18 +58,53 @@ func (s *Server) locate(user string, find lookup) ([]Master, error) {
 	}
 	s.l.post(func() {
 		for _, m := range masters {
-			if known := s.masterState(user, m.Name); begun.After(known.lookedUp) && (m.Absent == "" || known.addr == "") {
-				if known.addr != "" && known.addr != m.Addr {
-					s.hub(user).announce(known.addr, m)
+			switch known := s.masterState(user, m.Name); {
+			case !begun.Before(known.lookedUp):
+				known.lookedUp = begun
+				if s.withdrawOthers(user, m) || forClient || m.Absent == "" {
+					s.noteGiven(user, m)
 				}
-				if known.addr != m.Addr { // The port may have been that of a removed database.
-					maps.DeleteFunc(s.switches.masters, func(key alias, old *masterState) bool { return old.addr == m.Addr && key.name != m.Name })
-				}
-				known.addr, known.lookedUp = m.Addr, begun
+			case forClient:
+				s.noteLateAnswer(user, m)
 			}
 		}
 	})
 	return masters, nil
+}
+
+// withdrawOthers announces the end of a master's other addresses, except the one that m stands in for. It reports
+// whether there were any.
+func (s *Server) withdrawOthers(user string, m Master) (announced bool) {
+	given := s.masterState(user, m.Name).given
+	for _, addr := range slices.Sorted(maps.Keys(given)) {
+		if addr != m.Addr && given[addr].Server != m.Absent {
+			s.hub(user).announce(addr, m)
+			delete(given, addr)
+			announced = true
+		}
+	}
+	return announced
+}
+
+// noteGiven remembers an address until it is withdrawn, and reports whether it is new.
+func (s *Server) noteGiven(user string, m Master) bool {
+	given := s.masterState(user, m.Name).given
+	_, had := given[m.Addr]
+	if !had { // The port may have been that of a removed database.
+		maps.DeleteFunc(s.switches.masters, func(key alias, old *masterState) bool {
+			_, same := old.given[m.Addr]
+			return same && key.name != m.Name
+		})
+	}
+	given[m.Addr] = m
+	return !had
+}
+
+// noteLateAnswer is for an address that may have been withdrawn before its client could hear the event.
+func (s *Server) noteLateAnswer(user string, m Master) {
+	if s.noteGiven(user, m) && s.switches.wake != nil {
+		s.switches.wake()
+	}
 }
 
 // announce tells this server's subscribers that a master has left an address.
@@ -102,9 +139,14 @@ func (h *hub) eachSentinelSubscriber(channel string, fn func(*conn, topic)) {
 }
 
 // wakeAnnouncer makes sure that masters are watched, if a new subscription may concern them.
-func (s *Server) wakeAnnouncer(pattern []byte) {
+func (c *conn) wakeAnnouncer(pattern []byte) {
+	s := c.l.s
 	if s.o.Topology == nil || !glob(pattern, []byte(switchChannel)) && !glob(pattern, []byte(upChannel)) {
 		return
+	}
+	if c.told != nil { // Jedis asks first and subscribes then.
+		s.noteGiven(c.user, *c.told)
+		c.told = nil
 	}
 	if s.switches.wake == nil {
 		ctx, stop := context.WithCancel(s.running)
@@ -143,7 +185,7 @@ func (s *Server) runAnnouncer(ctx context.Context, changed <-chan struct{}, agai
 		longer := min(2*pause, maxAnnouncePause)
 		pause = announcePause
 		for _, user := range users {
-			if _, err := s.locate(user, s.o.Topology.Monitored); err != nil {
+			if _, err := s.locate(user, s.o.Topology.Monitored, false); err != nil {
 				s.log.Debug("masters not located", "user", user, "err", err)
 				pause = longer
 				again()
