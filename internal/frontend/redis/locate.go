@@ -100,7 +100,10 @@ func (s *search) choose(servers []*route.Remote, user string) *route.Remote {
 
 // masterAt describes the database as served by a server.
 func (s *search) masterAt(server *catalog.Process, port int) resp.Master {
-	m := resp.Master{Name: s.name, Addr: net.JoinHostPort(hostOf(server.Sentinel.Addr), strconv.Itoa(port)), Epoch: s.head.Epoch, Server: server.ID.String()}
+	m := resp.Master{
+		Name: s.name, Database: s.name, Addr: net.JoinHostPort(hostOf(server.Sentinel.Addr), strconv.Itoa(port)),
+		Epoch: s.head.Epoch, Server: server.ID.String(),
+	}
 	if s.elected != m.Server && s.elected != (atoll.UUID{}).String() {
 		m.Absent = s.elected
 	}

@@ -84,6 +84,9 @@ func (t *topology) start() (stop func()) {
 // Master implements resp.Topology.
 func (t *topology) Master(ctx context.Context, user, name string) (resp.Master, error) {
 	d, err := t.find(ctx, user, name)
+	if name == aliasOfDB0 && errors.Is(err, atoll.ErrNotExist) {
+		return t.aliasMaster(ctx, user)
+	}
 	if err != nil {
 		return resp.Master{}, err
 	}
@@ -187,13 +190,16 @@ func (t *topology) Monitored(ctx context.Context, user string) ([]resp.Master, e
 	return t.locateSome(ctx, user, list)
 }
 
-// locateSome is locate for lists, where a database without a port must not hide the others.
+// locateSome is locate for lists, where a database without a port must not hide the others. It adds db0's alias.
 func (t *topology) locateSome(ctx context.Context, user string, list []database) ([]resp.Master, error) {
 	masters, err := t.locate(ctx, user, list)
 	if errors.Is(err, atoll.ErrTooLarge) {
 		err = nil
 	}
-	return masters, err
+	if err != nil || slices.ContainsFunc(list, func(d database) bool { return d.name == aliasOfDB0 }) {
+		return masters, err
+	}
+	return t.withAlias(ctx, masters)
 }
 
 // Ports implements resp.Topology.

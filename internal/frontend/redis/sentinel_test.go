@@ -217,7 +217,7 @@ func sentinelPermissions(t *testing.T, s *server.Server) {
 	bob.want("+OK", "AUTH bob b")
 	bob.want("+OK", "SET k his")
 	if hers, his := alice.flat("SENTINEL masters"), bob.flat("SENTINEL masters"); !strings.Contains(hers, "name jobs ") || strings.Contains(hers, "bob") ||
-		!strings.HasPrefix(his, "name db0 ") || strings.Count(his, "name ") != 1 {
+		!strings.HasPrefix(his, "name db0 ") || !strings.Contains(his, " name mymaster ") || strings.Count(his, "name ") != 2 {
 		t.Errorf("alice sees %s\nbob sees %s", hers, his)
 	}
 	alice.wantFlat("*0", "SENTINEL slaves jobs")

@@ -29,9 +29,11 @@ const (
 
 // Master says where the clients of a database should connect.
 type Master struct {
-	Name  string
-	Addr  string // Addr is the host and port that serve this name.
-	Epoch atoll.Epoch
+	Name string
+	// Database is the name whose port Addr has. It differs from Name for an alias.
+	Database string
+	Addr     string // Addr is the host and port that serve this name.
+	Epoch    atoll.Epoch
 	// Server is the process ID of the server at Addr.
 	Server string
 	// Absent is that of the elected server, if Addr stands in for one that still has its lease. A stand-in is not announced,

@@ -91,9 +91,9 @@ func (s *Server) noteGiven(user string, m Master) bool {
 	given := s.masterState(user, m.Name).given
 	_, had := given[m.Addr]
 	if !had { // The port may have been that of a removed database.
-		maps.DeleteFunc(s.switches.masters, func(key alias, old *masterState) bool {
-			_, same := old.given[m.Addr]
-			return same && key.name != m.Name
+		maps.DeleteFunc(s.switches.masters, func(_ alias, old *masterState) bool {
+			was, same := old.given[m.Addr]
+			return same && was.Database != m.Database
 		})
 	}
 	given[m.Addr] = m
