@@ -72,8 +72,9 @@ type Config struct {
 	// ClientAdvertise is the host that clients are told for listeners on a wildcard address, if it is not Advertise.
 	ClientAdvertise string
 
-	RedisAdvertise string               // RedisAdvertise is the host that Sentinel clients are told, if it is not the default.
-	RedisPorts     redisfront.PortRange // RedisPorts are given to the databases that Sentinel clients ask for.
+	RedisAdvertise    string               // RedisAdvertise is the host that Sentinel clients are told, if it is not the default.
+	RedisPorts        redisfront.PortRange // RedisPorts are given to the databases that Sentinel clients ask for.
+	RedisSentinelPort int                  // RedisSentinelPort is where the server calls itself a Sentinel, or 0.
 
 	S3        string   // S3 is the address for S3 clients, or none.
 	S3Domains []string // S3Domains are the names below which a host name is that of a bucket.
@@ -229,6 +230,8 @@ func settings() []setting {
 	add("redis-advertise", "", "host name or address at which Sentinel clients reach this server (default: that of --redis, or else --client-advertise)", s, g)
 	add("redis-ports", "21000-21999", "TCP ports for the databases that Sentinel clients ask for, one for each name, or none",
 		func(c *Config, v string) error { return c.RedisPorts.Set(v) }, func(c *Config) string { return c.RedisPorts.String() })
+	s, g = num(func(c *Config) *int { return &c.RedisSentinelPort }, 0, 65535)
+	add("redis-sentinel-port", "0", "further TCP port on the host of --redis that identifies itself as a Sentinel, which StackExchange.Redis needs; 0 is none", s, g)
 	s, g = str(func(c *Config) *string { return &c.S3 })
 	add("s3", "none", "TCP address for S3 clients, such as 127.0.0.1:9000, or none; beyond loopback, clients must use TLS", s, g)
 	s, g = strs(func(c *Config) *[]string { return &c.S3Domains })
@@ -462,6 +465,9 @@ func (c *Config) check() error {
 	}
 	if strings.ContainsAny(c.RedisAdvertise, ":/[], ") && net.ParseIP(c.RedisAdvertise) == nil {
 		return c.refuse("redis-advertise", "want a host name or address, without a port")
+	}
+	if c.RedisSentinelPort != 0 && (c.Redis == "none" || c.RedisPorts == redisfront.PortRange{}) {
+		return c.refuse("redis-sentinel-port", "the server is no Sentinel, because redis or redis-ports is none")
 	}
 	if c.RedisAuth != "" && c.RedisAuth != "users" {
 		return c.refuse("redis-auth", "want users, or nothing")

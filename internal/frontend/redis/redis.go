@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
+	"strconv"
 	"strings"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -34,6 +36,8 @@ type Config struct {
 	Host string
 	// Ports are for databases. Without any, the server is no Sentinel.
 	Ports PortRange
+	// SentinelPort, unless it is 0, is a further port on the host of Addr, at which the server calls itself a Sentinel.
+	SentinelPort int
 	// NewPoller is as in resp.Options.
 	NewPoller func() resp.Poller
 }
@@ -89,8 +93,12 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	o.Peek, o.Colocate = s.peek, s.colocate
 	o.Origin = mediaset.Origin
 	o.Login, o.LoginOptional = s.redisLogin, l == nil || !l.Policy.Login && !s.cfg.Login
+	var sentinel *listen.Listener
 	if l != nil && s.cfg.Ports != (PortRange{}) && l.Addr().Network() == "tcp" {
 		o.Topology = s.newTopology(l)
+		if sentinel, err = s.listenSentinel(); err != nil {
+			return err
+		}
 	}
 	if s.gateway, err = resp.New(o); err != nil {
 		return err
@@ -108,6 +116,9 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if l != nil {
 		s.redisAddr = l.Addr().String()
 		env.Group.Go(func() { _ = s.gateway.Serve(l) })
+	}
+	if sentinel != nil {
+		env.Group.Go(func() { _ = s.gateway.ServeSentinel(sentinel) })
 	}
 	return nil
 }
@@ -139,6 +150,18 @@ func (s *Frontend) listenRedis() (*listen.Listener, error) {
 	}
 	if err != nil {
 		return nil, api.WithHint(fmt.Errorf("redis: %w", err), "is another server running? --redis HOST:PORT chooses another address, --redis none disables Redis")
+	}
+	return l, nil
+}
+
+// listenSentinel listens at Config.SentinelPort, with the policy of Config.Addr. It returns nil if that port is 0.
+func (s *Frontend) listenSentinel() (*listen.Listener, error) {
+	if s.cfg.SentinelPort == 0 {
+		return nil, nil
+	}
+	l, err := s.env.Listen.Public(net.JoinHostPort(hostOf(s.cfg.Addr), strconv.Itoa(s.cfg.SentinelPort)), listen.TLS)
+	if err != nil {
+		return nil, api.WithHint(fmt.Errorf("redis: %w", err), "is a Sentinel running? --redis-sentinel-port chooses another port")
 	}
 	return l, nil
 }

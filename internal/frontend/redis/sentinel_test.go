@@ -278,3 +278,40 @@ func sentinelMove(t *testing.T, first, second *server.Server) {
 	inMulti.wantFlat("named", "EXEC")
 	events.wantFlat("pong ", "PING")
 }
+
+// The commands are those of StackExchange.Redis, which tells Sentinels from masters by the mode in HELLO and INFO.
+func TestSentinelPortForStackExchange(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testSentinelPortForStackExchange)
+}
+
+func testSentinelPortForStackExchange(t *testing.T) {
+	port, _, _ := strings.Cut(unusedPorts(t, 1), "-")
+	s := start(t, sentinelConfig(t, unusedPorts(t, 2), "--disk", testDir(t), "--redis-sentinel-port", port), server.Options{})
+	start(t, sentinelConfig(t, unusedPorts(t, 2), clienttest.GatewayFlags(t, s)...), server.Options{})
+	plain := dialRedis(t, s)
+	eventually(t, "the other Sentinel", func() bool { return plain.flat("SENTINEL sentinels mymaster") != "*0" })
+	handshake := func(c *redisClient, mode string) {
+		t.Helper()
+		for _, step := range [][2]string{
+			{"HELLO 2", "mode " + mode}, {"SENTINEL MASTERS", "name mymaster"}, {"INFO replication", "role:master"},
+			{"INFO server", "redis_mode:" + mode}, {"PING", "+PONG"},
+		} {
+			if reply := c.flat(step[0]); !strings.Contains(reply, step[1]) {
+				t.Errorf("%s: %q lacks %q", step[0], reply, step[1])
+			}
+		}
+	}
+	sentinel := dialMaster(t, "127.0.0.1 "+port)
+	handshake(sentinel, "sentinel")
+	master := dialMaster(t, sentinel.master("mymaster"))
+	sentinel.wantFlat("*0", "SENTINEL REPLICAS mymaster")
+	sentinel.wantFlat("*0", "SENTINEL SENTINELS mymaster")
+	sentinel.wantFlat("subscribe +switch-master :1", "SUBSCRIBE +switch-master")
+	handshake(master, "standalone")
+	master.wantFlat("databases 16", "CONFIG GET databases")
+	master.wantFlat("$-1", "GET __Booksleeve_TieBreak")
+	master.wantFlat("master :0 *0", "ROLE")
+	handshake(plain, "standalone")
+}

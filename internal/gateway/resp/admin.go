@@ -199,7 +199,7 @@ func (c *conn) greeting() {
 	c.text("id")
 	c.int(c.id)
 	c.text("mode")
-	c.text("standalone")
+	c.text(c.mode())
 	c.text("role")
 	c.text("master")
 	c.text("modules")

@@ -235,8 +235,8 @@ func (c *conn) takeReport(v *survey, r report) {
 func (c *conn) serverInfo(*survey) string {
 	s := c.l.s
 	up := time.Since(s.started)
-	return fmt.Sprintf("redis_version:%s\r\natoll_version:%s\r\nredis_mode:standalone\r\nos:%s %s\r\narch_bits:64\r\nprocess_id:%d\r\nrun_id:%s\r\n"+
-		"uptime_in_seconds:%s\r\nuptime_in_days:%d\r\n", redisVersion, s.o.Version, runtime.GOOS, runtime.GOARCH, os.Getpid(), s.runID, seconds(up), int(up.Hours()/24))
+	return fmt.Sprintf("redis_version:%s\r\natoll_version:%s\r\nredis_mode:%s\r\nos:%s %s\r\narch_bits:64\r\nprocess_id:%d\r\nrun_id:%s\r\n"+
+		"uptime_in_seconds:%s\r\nuptime_in_days:%d\r\n", redisVersion, s.o.Version, c.mode(), runtime.GOOS, runtime.GOARCH, os.Getpid(), s.runID, seconds(up), int(up.Hours()/24))
 }
 
 // clientCounts are numbers of connections.

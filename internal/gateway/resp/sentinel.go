@@ -78,6 +78,28 @@ func (s *Server) ServeMaster(ln net.Listener, name string) error {
 	return s.Serve(ln)
 }
 
+// ServeSentinel is Serve for a port at which the server calls itself a Sentinel. StackExchange.Redis accepts no other
+// Sentinel, and uses no database at such a port.
+func (s *Server) ServeSentinel(ln net.Listener) error {
+	_, port, _ := net.SplitHostPort(ln.Addr().String())
+	s.sentinelPort.Store(port)
+	return s.Serve(ln)
+}
+
+// atSentinelPort reports whether the client came to the port of ServeSentinel.
+func (c *conn) atSentinelPort() bool {
+	_, port, _ := net.SplitHostPort(c.at)
+	return !c.relayed && c.l.s.sentinelPort.Load() == port
+}
+
+// mode returns what INFO and HELLO call the server.
+func (c *conn) mode() string {
+	if c.atSentinelPort() {
+		return "sentinel"
+	}
+	return "standalone"
+}
+
 // bindToPort binds a new client to the database whose port it came to, if any.
 func (c *conn) bindToPort() {
 	_, port, _ := net.SplitHostPort(c.at)
@@ -184,7 +206,10 @@ func (c *conn) describeMaster(m Master) {
 }
 
 func (c *conn) describeSentinels() {
-	others := c.l.s.o.Topology.Sentinels()
+	var others []string
+	if !c.atSentinelPort() { // StackExchange.Redis would add their ports, and take the whole group for standalone.
+		others = c.l.s.o.Topology.Sentinels()
+	}
 	c.array(len(others))
 	for _, addr := range others {
 		c.describeInstance(addr, addr, "sentinel")

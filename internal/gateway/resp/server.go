@@ -124,9 +124,10 @@ type Server struct {
 	followers followers
 	swaps     swapQueue
 
-	masterPorts sync.Map // masterPorts maps each port of ServeMaster to its name.
-	switches    switches // Only the loop uses switches.
-	yielding    bool     // yielding is set in the loop by YieldMasters.
+	masterPorts  sync.Map     // masterPorts maps each port of ServeMaster to its name.
+	sentinelPort atomic.Value // sentinelPort is the port of ServeSentinel, as a string.
+	switches     switches     // Only the loop uses switches.
+	yielding     bool         // yielding is set in the loop by YieldMasters.
 
 	nextID atomic.Int64
 	count  atomic.Int64 // clients
