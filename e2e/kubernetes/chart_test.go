@@ -69,3 +69,25 @@ func TestChartServesS3(t *testing.T) {
 		}
 	}
 }
+
+// Argo CD renders without a cluster, and takes every difference for a change.
+func TestChartRendersTheSameWithGivenSecrets(t *testing.T) {
+	tiertest.Extended(t)
+	features := []string{"server.s3=true", "snapshots.enabled=true", "snapshots.groups=true", "snapshots.metadata=true", "prometheus.podMonitor=true", "prometheus.rules=true"}
+	given := append([]string{"server.existingPeerSecret=own-peers", "snapshots.metadataSecret=own-tls", "snapshots.metadataCA=pem"}, features...)
+	first := render(t, given...)
+	if render(t, given...) != first {
+		t.Error("two renderings differ")
+	}
+	generated := render(t, features...)
+	for _, text := range []string{`secretName: "own-peers"`, `secretName: "own-tls"`, `caCert: "cGVt"`} {
+		if !strings.Contains(first, text) {
+			t.Errorf("the manifests lack %s", text)
+		}
+	}
+	for _, text := range []string{`"tls.key":`, `secretName: "atoll-snapshot-metadata"`, `caCert: "LS0t`} { // LS0t begins a PEM file in base64.
+		if strings.Contains(first, text) || !strings.Contains(generated, text) {
+			t.Errorf("%s must occur only with generated secrets", text)
+		}
+	}
+}

@@ -37,7 +37,7 @@ server:
   # Further settings of "atoll server", such as {repair-after: 10m}.
   # With {redis: "0.0.0.0:6380"}, each server's pod serves Redis and is a Sentinel.
   settings: {}
-  # A Secret with the key "secret", which admits servers. Empty: the chart generates one.
+  # A Secret with the key "secret", which admits servers. Empty: the chart generates one, which Argo CD would do at every sync.
   existingPeerSecret: ""
   # How long an upgraded server must be ready before the next one stops: longer than DNS caches its old address.
   minReadySeconds: 45
@@ -114,6 +114,9 @@ snapshots:
   parameters: {}
   # Changed-block tracking for backup programs; the cluster must have the CRD SnapshotMetadataService.
   metadata: false
+  # A TLS Secret for that service, and the certificate of its CA (PEM). Empty: the chart generates both.
+  metadataSecret: ""
+  metadataCA: ""
 
 # Both need the Prometheus operator.
 prometheus:

@@ -94,5 +94,5 @@ spec:
         {{- include "atoll.accountVolume" . | nindent 8 }}
         {{- if .Values.snapshots.metadata }}
         - name: metadata-tls
-          secret: {secretName: atoll-snapshot-metadata, defaultMode: 0440}
+          secret: {secretName: {{ .Values.snapshots.metadataSecret | default "atoll-snapshot-metadata" | quote }}, defaultMode: 0440}
         {{- end }}

@@ -4,12 +4,18 @@
 {{- end }}
 {{- $name := "atoll-snapshot-metadata" }}
 {{- $host := printf "%s.%s" $name (include "atoll.domain" .) }}
+{{- $caCert := .Values.snapshots.metadataCA | default "" | b64enc }}
+{{- if ne (empty $caCert) (empty .Values.snapshots.metadataSecret) }}
+{{- fail "set both snapshots.metadataSecret and snapshots.metadataCA, or neither" }}
+{{- end }}
+{{- if not $caCert }}
 {{- $tls := dig "data" dict (lookup "v1" "Secret" .Release.Namespace $name) }}
 {{- if not $tls }}
 {{- $ca := genCA $name 3650 }}
 {{- $cert := genSignedCert $name nil (list $host) 3650 $ca }}
 {{- $tls = dict "ca.crt" (b64enc $ca.Cert) "tls.crt" (b64enc $cert.Cert) "tls.key" (b64enc $cert.Key) }}
 {{- end }}
+{{- $caCert = get $tls "ca.crt" }}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -18,6 +24,7 @@ metadata:
 type: kubernetes.io/tls
 data: {{ toJson $tls }}
 ---
+{{- end }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -37,5 +44,5 @@ metadata:
 spec:
   address: {{ printf "%s:6443" $host | quote }}
   audience: {{ $host | quote }}
-  caCert: {{ get $tls "ca.crt" | quote }}
+  caCert: {{ $caCert | quote }}
 {{- end }}
