@@ -74,6 +74,7 @@ func TestConfigErrors(t *testing.T) {
 		{"role", none, []string{"--roles", "node,king"}, `role "king"`, atoll.ErrInvalid},
 		{"replicas", none, []string{"--replicas", "9"}, "replicas", atoll.ErrInvalid},
 		{"address", none, []string{"--listen", "7400"}, "want host:port", atoll.ErrInvalid},
+		{"Sentinel port", none, []string{"--redis-sentinel-port", "26379", "--redis-ports", "none"}, "the server is no Sentinel", atoll.ErrInvalid},
 		{"any address", none, []string{"--listen", "0.0.0.0:7400"}, "--advertise", atoll.ErrInvalid},
 		{"open NBD", none, []string{"--nbd", "10.0.0.1:10809", "--nbd-auth", "open"}, "--nbd-tls-ca", atoll.ErrDenied},
 		{"NBD for whom", none, []string{"--nbd-auth", "friends"}, "open or users", atoll.ErrInvalid},
