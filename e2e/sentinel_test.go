@@ -149,9 +149,10 @@ func (c *sentinelCluster) master() int {
 func (c *sentinelCluster) moveAndKill() {
 	master := c.after("the start", func() {})
 	for _, to := range []*server{c.all[(master+1)%3], c.all[master]} {
-		master = c.after("a move", func() { // A successor that is slow to answer fails a move.
+		c.after("a move", func() { // A successor that is slow to answer fails a move.
 			eventually(c.t, "a move", func() bool { return c.all[0].try("move", "sessions", "--to", to.api()).code == 0 })
 		})
+		eventually(c.t, "the same master after a move", func() bool { return c.master() == master }) // A slow answer names a stand-in.
 	}
 	master = c.after("a crash", c.all[master].kill)
 

@@ -3,12 +3,16 @@ package redis_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
+	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -17,10 +21,17 @@ import (
 
 // startSentinels starts a server with a disk and further gateways, and waits until they know each other.
 func startSentinels(t *testing.T, count int, flags ...string) []*server.Server {
-	all := []*server.Server{start(t, sentinelConfig(t, unusedPorts(t, 4), append(flags, "--disk", testDir(t))...), server.Options{})}
+	all := []*server.Server{start(t, sentinelConfig(t, unusedPorts(t, 4), append(flags, "--disk", testDir(t), "--host", "host0")...), server.Options{})}
 	for len(all) < count {
-		all = append(all, start(t, sentinelConfig(t, unusedPorts(t, 4), clienttest.GatewayFlags(t, all[0], flags...)...), server.Options{}))
+		joining := append(clienttest.GatewayFlags(t, all[0], flags...), "--host", fmt.Sprint("host", len(all)))
+		all = append(all, start(t, sentinelConfig(t, unusedPorts(t, 4), joining...), server.Options{}))
 	}
+	awaitSentinels(t, all...)
+	return all
+}
+
+// awaitSentinels waits until the servers know each other as Sentinels.
+func awaitSentinels(t *testing.T, all ...*server.Server) {
 	for _, s := range all {
 		eventually(t, "the other Sentinels", func() bool {
 			sentinels := 0
@@ -29,10 +40,9 @@ func startSentinels(t *testing.T, count int, flags ...string) []*server.Server {
 					sentinels++
 				}
 			}
-			return sentinels == count
+			return sentinels == len(all)
 		})
 	}
-	return all
 }
 
 func subscribeToSwitches(t *testing.T, s *server.Server) *redisClient {
@@ -116,6 +126,11 @@ func testPlannedChangesRepeatNoCommand(t *testing.T) {
 	unchanged("closing db0")
 	dialRedis(t, first).want("v", "GET k")
 	unchanged("opening db0")
+	moveTo(t, first, "db1", master)
+	maintenance := &atollv1.StartMaintenanceRequest{Host: master.Env().Session().Process().Host, Duration: durationpb.New(time.Hour)}
+	clienttest.Succeeds(t)(first.Control().StartMaintenance(t.Context(), maintenance))
+	eventually(t, "db1 to leave the master", func() bool { return !clienttest.IsOpen(master, "db1") })
+	unchanged("the start of maintenance")
 
 	events := subscribeToSwitches(t, first)
 	mustStop(t, master)
@@ -123,6 +138,42 @@ func testPlannedChangesRepeatNoCommand(t *testing.T) {
 	if got, want := events.flatReply(), "message +switch-master db0 "+addr+" "+dialRedis(t, third).master("db0"); got != want {
 		t.Errorf("the event is %q, want %q", got, want)
 	}
+}
+
+// A user hears of no master of another user's database, even with a pattern for all channels.
+func TestEventsKeepToTheirUser(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testEventsKeepToTheirUser)
+}
+
+func testEventsKeepToTheirUser(t *testing.T) {
+	all := startSentinels(t, 2)
+	s, master := all[0], all[1]
+	alice, bob := logInNewUser(t, s, "alice"), logInNewUser(t, s, "bob")
+	createNamed(t, s, "jobs", "alice")
+	moveTo(t, s, "jobs", master)
+	before := alice.master("jobs")
+	alice.wantFlat("subscribe +switch-master :1", "SUBSCRIBE +switch-master")
+	bob.wantFlat("psubscribe * :1", "PSUBSCRIBE *")
+
+	mustStop(t, master)
+	if got, want := alice.flatReply(), "message +switch-master jobs "+before+" "+dialRedis(t, s).master("jobs"); got != want {
+		t.Errorf("the event is %q, want %q", got, want)
+	}
+	for reply := bob.flat("PING"); reply != "pong "; reply = bob.flatReply() {
+		if strings.Contains(reply, "jobs") {
+			t.Errorf("bob hears %s", reply)
+		}
+	}
+}
+
+// logInNewUser creates a user, and returns a connection of that user.
+func logInNewUser(t *testing.T, s *server.Server, name string) *redisClient {
+	clienttest.Succeeds(t)(s.Control().CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: name, Password: "secret"}))
+	c := dialRedis(t, s)
+	c.want("+OK", "AUTH "+name+" secret")
+	return c
 }
 
 // A database leaves a master whose clients are idle, and follows them back. They keep their connections.
