@@ -2,6 +2,7 @@ package redis
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -14,9 +15,13 @@ import (
 // broker and results do, which only the master db0 has.
 const aliasOfDB0 = "mymaster"
 
-// aliasValid reports whether the alias stands for db0. It does not while the name has a port of its own, or
-// the clients of a renamed or removed database would write to db0.
+// aliasValid reports whether the alias stands for db0. It does not while a database of any user has the name, or the
+// name has a port of its own. The clients of a forbidden, renamed or removed database would otherwise write to db0.
 func (t *topology) aliasValid(ctx context.Context) (bool, error) {
+	rec, err := t.front.env.Catalog.MediumByName(ctx, aliasOfDB0)
+	if err != nil && !errors.Is(err, atoll.ErrNotExist) || err == nil && rec.Kind == catalog.KindDB {
+		return false, err
+	}
 	ports, err := t.front.env.Catalog.RedisPorts(ctx)
 	return err == nil && !slices.ContainsFunc(ports, func(p catalog.RedisPort) bool { return p.Name == aliasOfDB0 }), err
 }

@@ -52,3 +52,20 @@ func testMymasterIsDB0(t *testing.T) {
 		t.Errorf("a removed database is listed: %s", list)
 	}
 }
+
+// A user who may not use the database mymaster is not sent to db0, although the name has no port yet.
+func TestDeniedMymasterIsNoAlias(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testDeniedMymasterIsNoAlias)
+}
+
+func testDeniedMymasterIsNoAlias(t *testing.T) {
+	s := startSentinels(t, 1)[0]
+	bob := logInNewUser(t, s, "bob")
+	createNamed(t, s, "mymaster", "")
+	bob.wantFlat("*-1", "SENTINEL get-master-addr-by-name mymaster")
+	if list := bob.flat("SENTINEL masters"); strings.Contains(list, "mymaster") {
+		t.Errorf("bob sees %s", list)
+	}
+}

@@ -196,7 +196,7 @@ func (t *topology) locateSome(ctx context.Context, user string, list []database)
 	if errors.Is(err, atoll.ErrTooLarge) {
 		err = nil
 	}
-	if err != nil || slices.ContainsFunc(list, func(d database) bool { return d.name == aliasOfDB0 }) {
+	if err != nil {
 		return masters, err
 	}
 	return t.withAlias(ctx, masters)
