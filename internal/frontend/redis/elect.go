@@ -88,21 +88,22 @@ func (t *topology) campaign(ctx context.Context, election string) atoll.UUID {
 	return cat.State().Leaders[election]
 }
 
-// resignUnserved gives up the names that have lost their ports, so that the range of ports bounds the elections.
+// resignUnserved gives up the names that have lost their ports, so that the elections of removed databases do not pile up.
 func (t *topology) resignUnserved(ctx context.Context) {
+	leaders := t.front.env.Catalog.State().Leaders // A name is served before it is won, so this must be read first.
 	served := map[string]bool{}
 	for name := range t.ports.serving.Range {
 		served[electionsOf(name.(string))] = true
 	}
-	t.resign(ctx, func(election string) bool { return !served[election[:strings.LastIndex(election, "-")+1]] })
+	t.resign(ctx, leaders, func(election string) bool { return !served[election[:strings.LastIndex(election, "-")+1]] })
 }
 
 // resign gives up some of the elections that this server has won.
-func (t *topology) resign(ctx context.Context, chosen func(election string) bool) {
+func (t *topology) resign(ctx context.Context, leaders map[string]atoll.UUID, chosen func(election string) bool) {
 	cat, session := t.front.env.Catalog, t.front.env.Session()
 	var resignations errgroup.Group
 	resignations.SetLimit(parallelElections)
-	for election, leader := range cat.State().Leaders {
+	for election, leader := range leaders {
 		if leader == session.ID() && strings.HasPrefix(election, electionPrefix) && chosen(election) {
 			resignations.Go(func() error { return cat.Abdicate(ctx, session, election) })
 		}
@@ -112,15 +113,20 @@ func (t *topology) resign(ctx context.Context, chosen func(election string) bool
 	}
 }
 
+// resignAll gives up all the elections that this server has won.
+func (t *topology) resignAll(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
+	defer cancel()
+	t.resign(ctx, t.front.env.Catalog.State().Leaders, func(string) bool { return true })
+}
+
 // yield passes this server's masters and their clients on to other servers, before it stops.
 func (t *topology) yield() {
 	if len(t.others()) == 0 {
 		return
 	}
 	t.front.gateway.YieldMasters(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), resignTimeout)
-		defer cancel()
 		t.resigned.Store(true)
-		t.resign(ctx, func(string) bool { return true })
+		t.resignAll(context.Background())
 	})
 }
