@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -12,17 +13,22 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/gateway/resp"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
-// The first server that a Sentinel asks for a name is elected in the catalog, and stays the master until it stops or
-// loses its lease. All Sentinels thus agree on an address that moves and the opening of a database leave alone.
+// The first server that a Sentinel asks for a name is elected in the catalog, and stays the master until it stops, loses
+// its lease or is cut off. All Sentinels thus agree on an address that moves and the opening of a database leave alone.
 
 const (
 	electionPrefix = "sentinel-"
 	// electTimeout bounds the elections of one lookup, so that a Sentinel still gets its answer in time.
 	electTimeout = askTimeout / 2
-	// resignTimeout bounds the resignations at a stop. The end of the lease does the rest.
+	// campaignPause is how long a server stands for nothing after a lookup whose elections had no winner, as in a full catalog.
+	campaignPause = 3 * time.Second
+	// resignTimeout bounds one attempt to resign. After a stop, the end of the lease does the rest.
 	resignTimeout = 2 * time.Second
+	// cutOffAfter is how long a server must be cut off before it resigns. The first report of a fault can blame the wrong server.
+	cutOffAfter = 1500 * time.Millisecond
 	// parallelElections is how many elections one call changes at a time.
 	parallelElections = 16
 )
@@ -43,27 +49,56 @@ func (t *topology) serve(ctx context.Context, user string, names []string) ([]re
 	if !t.resigned.Load() {
 		numbers, err = t.ports.open(ctx, user, names)
 	}
-	ctx, cancel := context.WithTimeout(ctx, electTimeout)
+	electing, cancel := context.WithTimeout(ctx, electTimeout)
 	defer cancel()
 	var campaigns sync.WaitGroup
+	var decided atomic.Bool
 	slots := make(chan struct{}, parallelElections)
-	ports, vacant := make([]resp.Port, len(names)), false
+	ports, vacant, eligible := make([]resp.Port, len(names)), false, t.mayCampaign()
 	for i, name := range names {
 		election := t.election(user, name)
 		leader := t.front.env.Catalog.State().Leaders[election]
-		if ports[i] = (resp.Port{Number: numbers[i], Elected: leader.String()}); leader.IsZero() && numbers[i] != 0 && ctx.Err() == nil {
+		ports[i] = resp.Port{Number: numbers[i], Elected: leader.String()}
+		if eligible && leader.IsZero() && numbers[i] != 0 && electing.Err() == nil {
 			vacant = true
 			slots <- struct{}{}
 			campaigns.Go(func() {
-				ports[i].Elected = t.campaign(ctx, election).String()
+				if winner := t.campaign(electing, election); !winner.IsZero() {
+					ports[i].Elected = winner.String()
+					decided.Store(true)
+				}
 				<-slots
 			})
 		}
 	}
-	if campaigns.Wait(); vacant {
-		t.resignUnserved(ctx)
+	campaigns.Wait()
+	if now := time.Now(); decided.Load() {
+		t.resignUnserved(electing)
+	} else if vacant && ctx.Err() == nil {
+		t.campaignFailed.Store(&now)
 	}
 	return ports, err
+}
+
+// mayCampaign reports whether this server stands in elections now.
+func (t *topology) mayCampaign() bool {
+	failed := t.campaignFailed.Load()
+	return (failed == nil || time.Since(*failed) >= campaignPause) && !t.cutOff()
+}
+
+// cutOff reports whether broken links keep this server from most servers or nodes, while another could be the master.
+func (t *topology) cutOff() bool {
+	st := t.front.env.Catalog.State()
+	links := st.Links()
+	if !links.CutOff(t.front.env.Session().ID()) {
+		return false
+	}
+	for _, p := range st.Processes {
+		if alike(t.self, p.Sentinel) && p.Responsive() && !links.CutOff(p.ID) {
+			return true
+		}
+	}
+	return false
 }
 
 // campaign returns the winner of an election, or zero if ctx ends first.
@@ -118,6 +153,22 @@ func (t *topology) resignAll(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
 	defer cancel()
 	t.resign(ctx, t.front.env.Catalog.State().Leaders, func(string) bool { return true })
+}
+
+// resignWhenCutOff gives up this server's masters whenever it stays cut off, until ctx ends. Its databases leave it then, and
+// it may be unable to forward to them.
+func (t *topology) resignWhenCutOff(ctx context.Context) {
+	for ctx.Err() == nil {
+		changed := t.front.env.Catalog.Changed()
+		if !t.cutOff() {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		} else if retry.Sleep(ctx, cutOffAfter) == nil && t.cutOff() {
+			t.resignAll(ctx)
+		}
+	}
 }
 
 // yield passes this server's masters and their clients on to other servers, before it stops.

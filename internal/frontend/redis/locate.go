@@ -36,11 +36,15 @@ func hostOf(addr string) string {
 	return host
 }
 
+// alike reports whether a server is a Sentinel with the same rules for clients as ours.
+func alike(ours, theirs catalog.Sentinel) bool {
+	return theirs.Addr != "" && theirs.TLS == ours.TLS && theirs.Login == ours.Login
+}
+
 // suits reports whether the clients of self can use another server with the same settings.
 func suits(self, other *catalog.Process) bool {
-	ours, theirs := self.Sentinel, other.Sentinel
 	sameMachine := hostOf(self.Wire) == hostOf(other.Wire) || listen.Loopback(self.Wire) && listen.Loopback(other.Wire)
-	return theirs.Addr != "" && theirs.TLS == ours.TLS && theirs.Login == ours.Login && (sameMachine || !listen.Loopback(theirs.Addr)) &&
+	return alike(self.Sentinel, other.Sentinel) && (sameMachine || !listen.Loopback(other.Sentinel.Addr)) &&
 		!other.Challenged && !other.Duty.Leaving && self.Linked(other)
 }
 
@@ -77,15 +81,23 @@ type search struct {
 	redirected bool   // redirected says that a server has corrected elected.
 }
 
+// lastResorts returns a test for the servers that should not become masters: those that stop, are in maintenance or are cut off.
+func lastResorts(st *catalog.State) func(*catalog.Process) bool {
+	links := st.Links()
+	return func(p *catalog.Process) bool {
+		return p.Duty.Leaving || st.Maintenance.Has(p.Host) || links.CutOff(p.ID)
+	}
+}
+
 // choose returns the elected server, or else the primary. Otherwise a hash decides, so that all Sentinels
 // send the clients to one server, which then opens the database or forwards to it.
-func (s *search) choose(servers []*route.Remote, user string) *route.Remote {
+func (s *search) choose(servers []*route.Remote, user string, lastResort func(*catalog.Process) bool) *route.Remote {
 	name := request(user, s.name).Name
 	rank := func(p *catalog.Process) int {
 		switch {
 		case p.ID.String() == s.elected:
 			return 3
-		case p.Duty.Leaving:
+		case lastResort(p):
 			return 0
 		case p.ID == s.head.Process:
 			return 2
@@ -121,13 +133,17 @@ func (t *topology) locate(ctx context.Context, user string, list []database) (ma
 	}
 	servers := t.candidates()
 	self := servers[len(servers)-1]
+	lastResort, cutOff := lastResorts(t.front.env.Catalog.State()), t.cutOff()
 	for len(pending) > 0 {
 		if len(servers) == 0 {
 			return nil, fmt.Errorf("this server is stopping, and no other answers: %w", atoll.ErrUnavailable)
 		}
 		batches := map[*route.Remote][]*search{}
 		for _, s := range pending {
-			server := s.choose(servers, user)
+			server := s.choose(servers, user, lastResort)
+			if id := self.Process.ID; cutOff && server == self && s.elected != id.String() && s.head.Process != id {
+				return nil, fmt.Errorf("this server is cut off from the others: %w", atoll.ErrUnavailable)
+			}
 			batches[server] = append(batches[server], s)
 		}
 		pending = nil

@@ -48,16 +48,28 @@ func TestUnsuitableServers(t *testing.T) {
 // A Sentinel that sees the catalog late follows the asked server's word to the winner of the election, but only once.
 func TestSearchLearnsTheWinner(t *testing.T) {
 	primary, winner := &route.Remote{Process: catalog.Process{ID: atoll.UUID{1}}}, &route.Remote{Process: catalog.Process{ID: atoll.UUID{2}}}
-	servers, sentinel := []*route.Remote{primary, winner}, new(topology)
+	servers, sentinel, none := []*route.Remote{primary, winner}, new(topology), lastResorts(new(catalog.State))
 	s := &search{head: catalog.Head{Process: primary.Process.ID}, elected: atoll.UUID{}.String()}
-	if sentinel.learn(s, &primary.Process, "") || s.choose(servers, "root") != primary {
+	if sentinel.learn(s, &primary.Process, "") || s.choose(servers, "root", none) != primary {
 		t.Error("a primary of release 0.3.0 is passed over")
 	}
-	if !sentinel.learn(s, &primary.Process, winner.Process.ID.String()) || s.choose(servers, "root") != winner {
+	if !sentinel.learn(s, &primary.Process, winner.Process.ID.String()) || s.choose(servers, "root", none) != winner {
 		t.Error("the winner is not asked")
 	}
 	if sentinel.learn(s, &winner.Process, primary.Process.ID.String()) {
 		t.Error("two servers can refer to each other without end")
+	}
+}
+
+func TestServerInMaintenanceOnlyStaysMaster(t *testing.T) {
+	primary, other := &route.Remote{Process: catalog.Process{ID: atoll.UUID{1}, Host: "a"}}, &route.Remote{Process: catalog.Process{ID: atoll.UUID{2}, Host: "b"}}
+	servers, lastResort := []*route.Remote{primary, other}, lastResorts(&catalog.State{Maintenance: catalog.Maintenance{"a": {}}})
+	s := &search{head: catalog.Head{Process: primary.Process.ID}}
+	if s.choose(servers, "root", lastResort) != other {
+		t.Error("a server in maintenance is asked to stand")
+	}
+	if s.elected = primary.Process.ID.String(); s.choose(servers, "root", lastResort) != primary {
+		t.Error("maintenance changes the master")
 	}
 }
 

@@ -35,6 +35,8 @@ type topology struct {
 	// doubts tells Watch that a lookup's answer may change without an event, as when a server was only slow.
 	doubts   chan struct{}
 	resigned atomic.Bool // resigned says that this server stops, and is no master any more.
+	// campaignFailed is when the elections of a lookup last had no winner.
+	campaignFailed atomic.Pointer[time.Time]
 }
 
 var _ resp.Topology = (*topology)(nil)
@@ -58,10 +60,12 @@ func (s *Frontend) newTopology(l *listen.Listener) *topology {
 	return t
 }
 
-// start opens the reserved ports and tells the other servers of this Sentinel, in the background until stop is called.
+// start opens the reserved ports, tells the other servers of this Sentinel and watches its links, in the background until
+// stop is called.
 func (t *topology) start() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
+	wg.Go(func() { t.resignWhenCutOff(ctx) })
 	wg.Go(func() {
 		for {
 			err := t.ports.reopenAll(ctx)
