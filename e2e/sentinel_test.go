@@ -134,7 +134,20 @@ func (c *sentinelCluster) after(what string, change func()) (master int) {
 
 // master returns the index of the server that a running Sentinel names, or -1.
 func (c *sentinelCluster) master() int {
-	port := c.ports[slices.IndexFunc(c.all, func(s *server) bool { return s.cmd != nil })]
+	return c.masterBy(c.ports[slices.IndexFunc(c.all, func(s *server) bool { return s.cmd != nil })])
+}
+
+// electedMaster waits until all Sentinels name one server. That is no stand-in, because a slow master still names itself.
+func (c *sentinelCluster) electedMaster() (master int) {
+	eventually(c.t, "the Sentinels to agree", func() bool {
+		master = c.masterBy(c.ports[0])
+		return master >= 0 && !slices.ContainsFunc(c.ports[1:], func(port int) bool { return c.masterBy(port) != master })
+	})
+	return master
+}
+
+// masterBy is master for the Sentinel at a port.
+func (c *sentinelCluster) masterBy(port int) int {
 	sentinel := redis.NewSentinelClient(&redis.Options{Addr: fmt.Sprint("127.0.0.1:", port), Username: "alice", Password: "secret", TLSConfig: c.tls})
 	defer sentinel.Close()
 	addr := sentinel.GetMasterAddrByName(c.t.Context(), "sessions").Val()
@@ -147,12 +160,13 @@ func (c *sentinelCluster) master() int {
 
 // moveAndKill checks that the clients outlast moves and their master, and that all their writes are in the named database.
 func (c *sentinelCluster) moveAndKill() {
-	master := c.after("the start", func() {})
+	c.after("the start", func() {})
+	master := c.electedMaster()
 	for _, to := range []*server{c.all[(master+1)%3], c.all[master]} {
 		c.after("a move", func() { // A successor that is slow to answer fails a move.
 			eventually(c.t, "a move", func() bool { return c.all[0].try("move", "sessions", "--to", to.api()).code == 0 })
 		})
-		eventually(c.t, "the same master after a move", func() bool { return c.master() == master }) // A slow answer names a stand-in.
+		eventually(c.t, "the same master after a move", func() bool { return c.electedMaster() == master })
 	}
 	master = c.after("a crash", c.all[master].kill)
 
