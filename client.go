@@ -116,7 +116,7 @@ type VolumeInfo struct {
 	Name        string
 	Size        int64
 	Replicas    int
-	Cache       string // writeback or writethrough
+	Cache       string // writeback, writethrough or volatile
 	Owner       string
 	Description string
 	Created     time.Time
@@ -152,7 +152,7 @@ func (c *Client) SetMinReplicas(ctx context.Context, name string, n int) error {
 // CreateOptions are what a new volume may have.
 type CreateOptions struct {
 	Replicas    int    // copies; 0 is the cluster's default
-	Cache       string // "writeback" (the default) or "writethrough"
+	Cache       string // "writeback" (the default), "writethrough" or "volatile"
 	Description string
 	Owner       string
 	Properties  map[string]string // free

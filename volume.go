@@ -107,7 +107,7 @@ func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 		if invalid != nil {
 			continue
 		}
-		if l.pool, err = nbd.Open(ctx, a.Beside(name).String(), c.o.Connections, nbd.DialOptions{TLS: c.api.TLSFor(ctx, u), GreetTimeout: greetTimeout}); err == nil {
+		if l.pool, err = nbd.Open(ctx, a.Beside(name).String(), c.o.Connections, nbd.DialOptions{TLS: c.api.TLSFor(ctx, u), GreetTimeout: greetTimeout, Cached: true}); err == nil {
 			if !l.fencing {
 				return l, nil
 			}

@@ -52,7 +52,7 @@ func (b *versionsBench) backupOf(ctx context.Context, c *cluster, text string, e
 	if err := errors.Join(fill(ctx, vol, e, 8), backup(ctx, c, "writethrough")); err != nil {
 		return err
 	}
-	_, err = c.client.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "writethrough@last", Name: "writeback", Cache: "writeback"})
+	_, err = c.client.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "writethrough@last", Name: "writeback", Cache: "volatile"})
 	if err != nil {
 		return fmt.Errorf("clone: %w", err)
 	}

@@ -81,7 +81,7 @@ func (r *comparison) blockTargets() []target {
 			all = append(all, r.volumeSetup(v.layout(3, "--key-command", "echo "+key), "writethrough").target("encrypted", 0))
 		}
 		if r.targets.String() != "" && r.targets.MatchString("writeback") { // These writes are not durable.
-			all = append(all, r.volumeSetup(v.layout(1), "writeback").target("writeback"+v.suffix, 0))
+			all = append(all, r.volumeSetup(v.layout(1), "volatile").target("writeback"+v.suffix, 0))
 		}
 	}
 	return append(all,

@@ -48,7 +48,7 @@ func (volumeData) name() string { return "volume" }
 
 func (v volumeData) toAtoll(ctx context.Context, c *cluster, step int) error {
 	if step == 0 {
-		if err := c.run(ctx, "volume", "create", v.name(), fmt.Sprint(int64(v)), "--cache", "writeback"); err != nil {
+		if err := c.run(ctx, "volume", "create", v.name(), fmt.Sprint(int64(v)), "--cache", "volatile"); err != nil {
 			return err
 		}
 	}

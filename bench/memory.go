@@ -169,7 +169,7 @@ func (m *memoryBench) closeLater(fn func() error) {
 }
 
 func (m *memoryBench) createVolume(ctx context.Context, name string) error {
-	c, err := m.c.create(ctx, name, blockBytes/int64(4*m.factor)>>20<<20, "writeback")
+	c, err := m.c.create(ctx, name, blockBytes/int64(4*m.factor)>>20<<20, "volatile")
 	if err != nil {
 		return err
 	}

@@ -112,7 +112,7 @@ func startBalanced(t *testing.T) *balanced {
 	first := b.all[0]
 	b.healthy(first, 3)
 	run(t, "sh", "-ec", `cd "$0"; export ATOLL_SERVER=$2; echo secret-word | "$1" user add alice; "$1" user certificate alice`, b.dir, atollPath, first.socket())
-	first.create("vm1", "16M", "--cache", "writethrough")
+	first.create("vm1", "16M")
 	first.atoll("fs", "create", "docs")
 	first.atoll("chown", "alice", "vm1", "docs")
 	save("atoll-ca.pem", first.atoll("certificate", "authority"))

@@ -33,9 +33,9 @@ import (
 // socket and over TCP.
 func TestClients(t *testing.T) {
 	s := startServer(t)
-	s.create("back", "64M")
+	s.create("back", "64M", "--cache", "volatile")
 	s.create("through", "16M", "--cache", "writethrough")
-	t.Run("writeback", func(t *testing.T) { nbdtest.RunClientSuite(t, s.uri("back"), 64<<20) })
+	t.Run("volatile", func(t *testing.T) { nbdtest.RunClientSuite(t, s.uri("back"), 64<<20) })
 	t.Run("writethrough", func(t *testing.T) {
 		nbdtest.RunClientSuite(t, fmt.Sprintf("nbd://%s/through", s.nbd), 16<<20)
 	})
@@ -472,7 +472,7 @@ func TestSocketActivation(t *testing.T) {
 func TestConnectionsAgree(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
-	uri := s.create("disk1", "16M")
+	uri := s.create("disk1", "16M", "--cache", "volatile")
 	var conns []*nbd.Client
 	for range 4 {
 		c := dial(t, uri)

@@ -26,7 +26,7 @@ func TestKillServer(t *testing.T) {
 	s := startServer(t, "--log-level", "warn")
 	back, through := newHistory(t, 64<<20), newHistory(t, 64<<20)
 	through.through = true
-	s.create("back", "64M")
+	s.create("back", "64M", "--cache", "volatile")
 	s.create("through", "64M", "--cache", "writethrough")
 	rng := rand.New(rand.NewPCG(back.seed, 2))
 	for round := range rounds(5, 20) {

@@ -142,7 +142,7 @@ func TestIdle(t *testing.T) {
 func TestMemory(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--memory", "128M", "--log-level", "warn")
-	uri := s.create("disk1", "1G", "--replicas", "1")
+	uri := s.create("disk1", "1G", "--replicas", "1", "--cache", "volatile")
 	var wg sync.WaitGroup
 	for w := range 8 {
 		wg.Go(func() {

@@ -36,7 +36,7 @@ func TestMkfsKeepsData(t *testing.T) {
 		}
 	}
 	write := func(name, size string, p []byte, off int64) {
-		c := dial(t, s.create(prefix+name, size))
+		c := dial(t, s.create(prefix+name, size, "--cache", "volatile"))
 		t.Cleanup(func() { c.Close() }) // The connection stays open, so nothing flushes the write before the attach.
 		if err := c.WriteAt(t.Context(), p, off, false); err != nil {
 			t.Fatal(err)

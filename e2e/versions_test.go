@@ -234,8 +234,8 @@ func TestBackupUnderLoad(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	const blocks = 2048
-	uri := s.create("disk1", "8M")
-	s.create("disk2", "8M")
+	uri := s.create("disk1", "8M", "--cache", "volatile")
+	s.create("disk2", "8M", "--cache", "volatile")
 	s.noHoles("disk1")
 	var issued, answered atomic.Uint64
 	ctx, cancel := context.WithCancel(t.Context())

@@ -205,7 +205,7 @@ func TestCompletion(t *testing.T) {
 		{[]string{"volume", "export", ""}, "disk1 projects/build-cache :4"},
 		{[]string{"volume", "export", "disk1", ""}, ":0"},
 		{[]string{"volume", "ls", "-o", "j"}, "table json jsonl :4"},
-		{[]string{"volume", "create", "x", "1G", "--cache", ""}, "writeback writethrough :4"},
+		{[]string{"volume", "create", "x", "1G", "--cache", ""}, "writeback writethrough volatile :4"},
 		{[]string{"sta"}, "status :4"},
 	} {
 		_, out, _ := run(t, append([]string{"__complete"}, w.args...)...)

@@ -169,7 +169,7 @@ func (a *App) complete(args []string, prefix string, ask func(context.Context, *
 func completeFlags(root *cobra.Command) {
 	values := map[string][]string{
 		"output":  {"table", "json", "jsonl"},
-		"cache":   {"writeback", "writethrough"},
+		"cache":   {"writeback", "writethrough", "volatile"},
 		"pattern": {"read", "write", "randread", "randwrite"},
 		"driver":  {"any", "nbd", "fuse"},
 		"mkfs":    {"ext4", "xfs", "btrfs"},

@@ -106,7 +106,7 @@ func (a *App) volumeCreate() *cobra.Command {
 	}
 	cmd.Flags().Int32Var(&req.Replicas, "replicas", 0, "number of replicas, 1 to 5 (default: 3, or the number of nodes if fewer)")
 	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "replicas=N, or ec=K+M to erasure-code sealed segments into K data and M parity shards on separate nodes")
-	cmd.Flags().StringVar(&req.Cache, "cache", "", "writeback (durable at FLUSH and FUA; the default) or writethrough (every write durable before its reply)")
+	cmd.Flags().StringVar(&req.Cache, "cache", "", "writeback (the default: only Atoll's own clients use the write cache), writethrough (none does) or volatile (all do; a crash can lose a guest's writes unnoticed)")
 	cmd.Flags().StringVar(&req.Description, "description", "", "description, shown in listings")
 	cmd.Flags().StringVar(&sizeText, "size", "", "volume size, instead of SIZE")
 	cmd.Flags().StringVar(&req.Owner, "owner", "", "owner (default: you)")
@@ -239,9 +239,10 @@ func redundancy(v *atollv1.Volume) string {
 func (a *App) volumeSet() *cobra.Command {
 	req := &atollv1.SetRedundancyRequest{}
 	var minimum int32
+	var cache string
 	cmd := &cobra.Command{
 		Use:   "set NAME",
-		Short: "Change a volume's redundancy or disk classes",
+		Short: "Change a volume's redundancy, disk classes or other settings",
 		Long: `Change a volume's redundancy while it is in use. With ec=K+M, its segments are
 erasure-coded in the background into K data and M parity shards on separate
 nodes; any K shards recover the data. With replicas=N, coded segments are
@@ -262,8 +263,11 @@ class: immediately, or at the age that --cold-after gives.`,
 			if cmd.Flags().Changed("min-replicas") {
 				req.MinReplicas = &minimum
 			}
+			if cache != "" {
+				req.Cache = &cache
+			}
 			converts := req.Redundancy != "" || req.DiskClass != nil || req.ColdClass != nil || req.ColdAfter != nil
-			if !converts && req.MinReplicas == nil {
+			if !converts && req.MinReplicas == nil && req.Cache == nil {
 				return client.Usagef("nothing to set; for example: %s %s --redundancy ec=2+1", cmd.CommandPath(), args[0])
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
@@ -274,10 +278,16 @@ class: immediately, or at the age that --cold-after gives.`,
 				}
 				a.noteIgnoredClasses(req.GetDiskClass(), req.GetColdClass(), r)
 				a.noteIgnoredMinimum(minimum, r)
+				if cache != "" && cache != r.Cache {
+					return errIgnored("--cache")
+				}
 				if a.Output != "table" {
 					return a.JSON(r)
 				}
 				fmt.Fprintf(a.Out, "%s: %s\n", r.Name, redundancy(r))
+				if cache != "" {
+					a.Hint("cache mode %s applies to new connections", cache)
+				}
 				if r.SharedRedundancy != "" {
 					fmt.Fprintf(a.Out, "data shared with its parent keeps %s until you run \"atoll flatten\"\n", r.SharedRedundancy)
 				} else if converts {
@@ -289,8 +299,14 @@ class: immediately, or at the age that --cold-after gives.`,
 	}
 	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "replicas=N or ec=K+M")
 	addMinReplicasFlag(cmd, &minimum)
+	cmd.Flags().StringVar(&cache, "cache", "", "change between the cache modes writeback and volatile, for new connections")
 	addClassChangeFlags(cmd, req)
 	return cmd
+}
+
+// errIgnored reports a flag that a server has not applied.
+func errIgnored(flag string) error {
+	return fmt.Errorf("the server runs an older release, and ignored %s: %w", flag, atoll.ErrUnsupported)
 }
 
 func (a *App) volumeRemove() *cobra.Command {

@@ -33,7 +33,7 @@ func parseParameters(fixed, mutable map[string]string) (parameters, error) {
 		case "kind":
 			p.kind, err = value, oneOf(key, value, driver.KindVolume, driver.KindFileSystem)
 		case "cache":
-			p.cache, err = value, oneOf(key, value, string(settings.Writeback), string(settings.Writethrough))
+			p.cache, err = value, oneOf(key, value, string(settings.Volatile), string(settings.Writeback), string(settings.Writethrough))
 		default:
 			err = p.setMutable(key, value, "kind", "cache")
 		}
@@ -120,9 +120,9 @@ func ownKeys(all map[string]string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(key string) bool { return strings.HasPrefix(key, sidecarPrefix) })
 }
 
-func oneOf(key, value, a, b string) error {
-	if value != a && value != b {
-		return driver.Invalid("parameter %s is %.128q: want %s or %s", key, value, a, b)
+func oneOf(key, value string, allowed ...string) error {
+	if last := len(allowed) - 1; !slices.Contains(allowed, value) {
+		return driver.Invalid("parameter %s is %.128q: want %s or %s", key, value, strings.Join(allowed[:last], ", "), allowed[last])
 	}
 	return nil
 }

@@ -29,6 +29,7 @@ import (
 //	member                       {series, id, time, size} of its group: the rule's name or "every INTERVAL";
 //	                             a random ID; the instant; the number of media in the complete group
 //	redundancy, cache, schedule  as the commands take them
+//	volatile                     the cache mode is volatile; cache is then writeback
 //	encrypted                    the cluster encrypted the medium at rest
 //	description, properties      a text, and an object of texts
 //	quota, limits                bytes; {rate, burst, seconds} by the name of each limit

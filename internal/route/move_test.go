@@ -44,7 +44,7 @@ func TestMoveUnderLoad(t *testing.T) {
 func testMoveUnderLoad(t *testing.T) {
 	first, second := servertest.Pair(t)
 	ctx := t.Context()
-	create(t, first, "disk1", "writeback")
+	create(t, first, "disk1", "volatile")
 	var stop atomic.Bool
 	var wg sync.WaitGroup
 	const blocks = 64
@@ -126,7 +126,7 @@ func TestStopHandsOver(t *testing.T) {
 func testStopHandsOver(t *testing.T) {
 	first, second := servertest.Pair(t)
 	ctx := t.Context()
-	create(t, first, "disk1", "writeback")
+	create(t, first, "disk1", "volatile")
 	near := dialNBD(t, second, "disk1")
 	if err := near.WriteAt(ctx, []byte("not flushed"), 0, false); err != nil {
 		t.Fatal(err)
@@ -187,12 +187,12 @@ func TestFollowTheDead(t *testing.T) {
 func testFollowTheDead(t *testing.T) {
 	first, second := servertest.Pair(t)
 	ctx := t.Context()
-	for _, cache := range []string{"writethrough", "writeback"} {
+	for _, cache := range []string{"writethrough", "volatile"} {
 		create(t, first, cache, cache)
 		dialNBD(t, second, cache)
 	}
-	through, back := dialNBD(t, first, "writethrough"), dialNBD(t, first, "writeback")
-	for _, name := range []string{"writethrough", "writeback"} {
+	through, back := dialNBD(t, first, "writethrough"), dialNBD(t, first, "volatile")
+	for _, name := range []string{"writethrough", "volatile"} {
 		if err := dialNBD(t, second, name).WriteAt(ctx, []byte(name), 0, false); err != nil {
 			t.Fatal(err)
 		}
@@ -261,7 +261,7 @@ func TestMoveRefused(t *testing.T) {
 func testMoveRefused(t *testing.T) {
 	first, second := servertest.Pair(t)
 	c := client(t, first)
-	create(t, first, "disk1", "writeback")
+	create(t, first, "disk1", "volatile")
 	move := func(to string, force bool) error {
 		_, err := c.Volumes.MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: "disk1", To: to, Force: force})
 		return err

@@ -69,7 +69,7 @@ func TestAttachments(t *testing.T) {
 		"shared": a.testShared, "freeze": a.testFreeze,
 	} {
 		t.Run(name, func(t *testing.T) {
-			create(t, a.gateway, name, "writeback")
+			create(t, a.gateway, name, "volatile")
 			test(t, name)
 		})
 	}
@@ -234,7 +234,7 @@ func (a attached) testRefusals(t *testing.T, name string) {
 	if _, err := c.Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: name}); err != nil {
 		t.Fatal(err)
 	}
-	create(t, a.gateway, name, "writeback")
+	create(t, a.gateway, name, "volatile")
 	_, err := clienttest.DialAttachment(t, a.gateway, name, nbd.Attachment{Volume: old, ID: atoll.UUID{1}})
 	want(t, err, atoll.ErrNotExist)
 }

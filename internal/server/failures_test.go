@@ -18,7 +18,7 @@ func problemCodes(s *Server) string {
 	return strings.Join(codes, ", ")
 }
 
-// A writeback volume that cannot reach its nodes is listed, stays open without clients,
+// A volatile volume that cannot reach its nodes is listed, stays open without clients,
 // and writes what it acknowledged when they are back.
 func TestStalledVolume(t *testing.T) {
 	tiertest.Standard(t)
@@ -31,7 +31,7 @@ func testStalledVolume(t *testing.T) {
 	first := start(t, cfg, Options{})
 	cfg = testConfig(t, testDir(t), "--roles", "node", "--disk", testDir(t), "--join", first.cfg.Listen, "--token", token(t, first, 0))
 	storage := start(t, cfg, Options{})
-	create(t, first, "disk1", "writeback")
+	create(t, first, "disk1", "volatile")
 	c := dialNBD(t, first, "disk1")
 	mustStop(t, storage)
 	if err := c.WriteAt(t.Context(), make([]byte, atoll.BlockSize), 0, false); err != nil {

@@ -182,7 +182,7 @@ func testMinReplicasIsValidated(t *testing.T) {
 	configure := func(name, value string) error {
 		return errorOf(c.Cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: name, Value: value}))
 	}
-	create(t, s, "disk", "writeback")
+	create(t, s, "disk", "volatile")
 	for _, err := range []error{createWith("", 2), set("", 2), configure("min-replicas", "2")} {
 		want(t, err, atoll.ErrUnsupported)
 	}

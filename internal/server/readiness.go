@@ -8,7 +8,7 @@ import (
 )
 
 // balancerNotice is how long a server with a shared name goes on serving after /healthz has begun to
-// report its stop. The load balancer moves NBD clients meanwhile, which would otherwise get ESHUTDOWN.
+// report its stop. The load balancer moves NBD clients meanwhile, which would otherwise be disconnected or get ESHUTDOWN.
 const balancerNotice = 3 * time.Second
 
 // Healthy implements api.Backend.

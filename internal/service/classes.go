@@ -151,6 +151,9 @@ func describeRedundancyChange(q *atollv1.SetRedundancyRequest, v *atollv1.Volume
 	if q.MinReplicas != nil {
 		minimum = fmt.Sprintf(", min-replicas %d", *q.MinReplicas)
 	}
+	if q.Cache != nil {
+		minimum += ", cache " + v.GetCache()
+	}
 	if !changesClasses(q) {
 		return "set redundancy of {kind} to " + v.GetRedundancy() + minimum
 	}

@@ -60,7 +60,7 @@ func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1
 	switch {
 	case r.Redundancy != "":
 		_, err = b.redundancy(r.Redundancy, 0)
-	case !changesClasses(r) && r.MinReplicas == nil:
+	case !changesClasses(r) && r.MinReplicas == nil && r.Cache == nil:
 		err = fmt.Errorf("no redundancy: want replicas=N or ec=K+M: %w", atoll.ErrInvalid)
 	}
 	if err == nil && changesClasses(r) { // An older primary would ignore them.
@@ -86,6 +86,7 @@ func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetRedundancyReques
 	}
 	return settings.Change(m, func(s *settings.Settings) {
 		s.Redundancy, s.Classes = p, classes
+		s.Cache = cmp.Or(settings.CacheMode(r.GetCache()), s.Cache)
 		if r.MinReplicas != nil {
 			s.MinReplicas = int(*r.MinReplicas)
 		}

@@ -45,6 +45,8 @@ type value[T comparable] struct {
 	byDefault    T
 	storeDefault bool          // The default is stored, so that a medium keeps it if a later release has another.
 	check        func(T) error // check validates a non-zero value. If it is nil, all are valid.
+
+	mayChange func(from, to T) bool // mayChange, if set, allows some changes of a setting that is chosen at creation.
 }
 
 // codec keeps a value in a record. Zero is no value.
@@ -139,7 +141,7 @@ func (d *typed[T]) change(m *catalog.Medium, old, s *Settings) error {
 	if v == *d.field(old) || cmp.Or(v, d.byDefault) == *d.field(old) {
 		return nil
 	}
-	if d.mutable != anytime && d.appliesTo(m) {
+	if d.mutable != anytime && d.appliesTo(m) && (d.mayChange == nil || !d.mayChange(*d.field(old), v)) {
 		return fmt.Errorf("the %s of %q is chosen when it is made, and cannot be changed: %w", d.key, m.Name, atoll.ErrInvalid)
 	}
 	if d.storeDefault {

@@ -24,6 +24,8 @@ type Portable struct {
 	ColdSeconds float64 `json:"coldSeconds,omitempty"`
 
 	MinReplicas int `json:"minReplicas,omitempty"`
+
+	Volatile bool `json:"volatile,omitempty"` // Cache is then "writeback", since older releases refuse other modes.
 }
 
 // Limit is a qos.Limit in Portable.
@@ -41,6 +43,9 @@ func Export(m catalog.Medium) Portable {
 		Limits: map[string]Limit{}, Properties: Properties(m), MinReplicas: s.MinReplicas,
 		Class: s.Classes.Class, ColdClass: s.Classes.ColdClass, ColdSeconds: s.Classes.ColdAfter.Seconds(),
 	}
+	if s.Cache == Volatile {
+		p.Cache, p.Volatile = string(Writeback), true
+	}
 	if s.Redundancy.Origin != catalog.OriginFewNodes {
 		p.Redundancy = s.Redundancy.Redundancy()
 	}
@@ -57,6 +62,9 @@ func Export(m catalog.Medium) Portable {
 func (p Portable) Settings() Settings {
 	s := Settings{Cache: CacheMode(p.Cache), Description: p.Description, Quota: p.Quota, Schedule: p.Schedule, MinReplicas: p.MinReplicas}
 	s.Classes = catalog.Classes{Class: p.Class, ColdClass: p.ColdClass, ColdAfter: time.Duration(p.ColdSeconds * float64(time.Second))}
+	if p.Volatile {
+		s.Cache = Volatile
+	}
 	if policy, err := catalog.ParseRedundancy(p.Redundancy); err == nil {
 		s.Redundancy = policy
 	}

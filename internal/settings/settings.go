@@ -34,8 +34,9 @@ type CacheMode string
 
 // These are the cache modes.
 const (
-	Writeback    CacheMode = "writeback"
-	Writethrough CacheMode = "writethrough"
+	Writeback    CacheMode = "writeback"    // Only clients that replay lost writes, or report them, use the cache.
+	Writethrough CacheMode = "writethrough" // No client uses the cache.
+	Volatile     CacheMode = "volatile"     // All clients use the cache, as they do with Writeback up to release 0.3.0.
 )
 
 // Keyspace says whether each type of a database has keys of its own.
@@ -55,7 +56,8 @@ func declarations() []declaration {
 	return []declaration{
 		declare(rules{key: "cache", mutable: atCreation, inherited: true}, value[CacheMode]{
 			field: func(s *Settings) *CacheMode { return &s.Cache }, codec: text[CacheMode](),
-			byDefault: Writeback, storeDefault: true, check: oneOf("cache mode", Writeback, Writethrough),
+			byDefault: Writeback, storeDefault: true, check: oneOf("cache mode", Volatile, Writeback, Writethrough),
+			mayChange: func(from, to CacheMode) bool { return from != Writethrough && to != Writethrough }, // The primary keeps its cache.
 		}),
 		declare(rules{key: "description", mutable: anytime, access: settable}, value[string]{
 			field: func(s *Settings) *string { return &s.Description }, codec: text[string](), // The catalog bounds its length.
@@ -95,12 +97,16 @@ func declarations() []declaration {
 	}
 }
 
-func oneOf[T ~string](what string, a, b T) func(T) error {
+func oneOf[T ~string](what string, values ...T) func(T) error {
 	return func(v T) error {
-		if v != a && v != b {
-			return fmt.Errorf("%s %q: want %s or %s: %w", what, v, a, b, atoll.ErrInvalid)
+		if slices.Contains(values, v) {
+			return nil
 		}
-		return nil
+		list, last := values[0], len(values)-1
+		for _, value := range values[1:last] {
+			list += ", " + value
+		}
+		return fmt.Errorf("%s %q: want %s or %s: %w", what, v, list, values[last], atoll.ErrInvalid)
 	}
 }
 

@@ -18,7 +18,7 @@ var _ Disk = (*NBD)(nil)
 // OpenNBD connects to an export with conns connections. conf is for nbds, nil for
 // the usual one.
 func OpenNBD(ctx context.Context, uri string, conns int, conf *tls.Config) (*NBD, error) {
-	p, err := nbd.Open(ctx, uri, conns, nbd.DialOptions{TLS: conf, Share: true})
+	p, err := nbd.Open(ctx, uri, conns, nbd.DialOptions{TLS: conf, Share: true, Cached: true})
 	if err != nil {
 		return nil, err
 	}

@@ -5411,7 +5411,7 @@ type Volume struct {
 	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	SizeBytes int64                  `protobuf:"varint,3,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
 	Replicas  int32                  `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	Cache     string                 `protobuf:"bytes,5,opt,name=cache,proto3" json:"cache,omitempty"` // writeback or writethrough
+	Cache     string                 `protobuf:"bytes,5,opt,name=cache,proto3" json:"cache,omitempty"` // writeback, writethrough or volatile
 	Created   *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=created,proto3" json:"created,omitempty"`
 	Owner     string                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
 	ServedBy  string                 `protobuf:"bytes,8,opt,name=served_by,json=servedBy,proto3" json:"served_by,omitempty"` // process id, empty when not open
@@ -6609,6 +6609,7 @@ type SetRedundancyRequest struct {
 	ColdClass     *string              `protobuf:"bytes,4,opt,name=cold_class,json=coldClass,proto3,oneof" json:"cold_class,omitempty"`
 	ColdAfter     *durationpb.Duration `protobuf:"bytes,5,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`
 	MinReplicas   *int32               `protobuf:"varint,6,opt,name=min_replicas,json=minReplicas,proto3,oneof" json:"min_replicas,omitempty"`
+	Cache         *string              `protobuf:"bytes,7,opt,name=cache,proto3,oneof" json:"cache,omitempty"` // changes only between writeback and volatile, for new connections
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6683,6 +6684,13 @@ func (x *SetRedundancyRequest) GetMinReplicas() int32 {
 		return *x.MinReplicas
 	}
 	return 0
+}
+
+func (x *SetRedundancyRequest) GetCache() string {
+	if x != nil && x.Cache != nil {
+		return *x.Cache
+	}
+	return ""
 }
 
 type RecoverVolumeRequest struct {
@@ -18730,7 +18738,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\fmin_replicas\x18\x0f \x01(\x05R\vminReplicas\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa3\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc8\x02\n" +
 	"\x14SetRedundancyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
@@ -18742,10 +18750,12 @@ const file_atoll_proto_rawDesc = "" +
 	"cold_class\x18\x04 \x01(\tH\x01R\tcoldClass\x88\x01\x01\x128\n" +
 	"\n" +
 	"cold_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12&\n" +
-	"\fmin_replicas\x18\x06 \x01(\x05H\x02R\vminReplicas\x88\x01\x01B\r\n" +
+	"\fmin_replicas\x18\x06 \x01(\x05H\x02R\vminReplicas\x88\x01\x01\x12\x19\n" +
+	"\x05cache\x18\a \x01(\tH\x03R\x05cache\x88\x01\x01B\r\n" +
 	"\v_disk_classB\r\n" +
 	"\v_cold_classB\x0f\n" +
-	"\r_min_replicas\"*\n" +
+	"\r_min_replicasB\b\n" +
+	"\x06_cache\"*\n" +
 	"\x14RecoverVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"M\n" +
 	"\x11MoveVolumeRequest\x12\x12\n" +

@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/route"
+	"github.com/atollstore/atoll/internal/settings"
 )
 
 // exports exposes the volumes to clients of the NBD gateway and checks their permissions. A client on the Unix socket is
@@ -181,6 +182,8 @@ func (d exports) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, e
 		}
 		if !mediaset.Mirrored(rec) {
 			info := nbd.Info{Name: rec.Name + strings.TrimPrefix(r.Name, vol), Description: export.Describe(rec, 0)}
+			// An import fails with its connection, so it needs no durable writes.
+			info.Durable = settings.Of(rec).Cache != settings.Volatile && !strings.Contains(info.Name, "@@")
 			dev, err := d.s.followers.open(ctx, rec, info.Name)
 			if !d.s.env.Router.Renamed(ctx, rec) { // The opening may have waited for a rename.
 				return dev, info, err

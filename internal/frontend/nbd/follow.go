@@ -363,8 +363,9 @@ func (f *FailoverDevice) setTarget(at, last *Target) {
 	fs.s.env.Log.Info("clients failed over to their volume's new primary", "medium", f.Rec.ID, "name", f.Rec.Name, "here", at.primary == nil)
 }
 
-// giveUp disconnects the clients.
+// giveUp disconnects the clients. Every call does so before it returns, so no client gets the caller's error as a reply.
 func (f *FailoverDevice) giveUp(err error) {
+	defer f.set.s.nbd.Drop(f.dev)
 	if f.Lost.Swap(true) {
 		return
 	}
@@ -377,7 +378,6 @@ func (f *FailoverDevice) giveUp(err error) {
 	}
 	fs.mu.Unlock()
 	fs.s.env.Log.Warn("clients of a volume disconnected", "medium", f.Rec.ID, "name", f.Rec.Name, "err", err)
-	fs.s.nbd.Drop(f.dev)
 }
 
 // durable reports whether the clients lose nothing when the primary of a target dies. Clients of this server's own

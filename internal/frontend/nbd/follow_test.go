@@ -16,7 +16,7 @@ import (
 
 // remoteDevice opens a volume at primary and returns its failover device at gateway.
 func remoteDevice(t *testing.T, gateway, primary *server.Server, name string) *nbdfront.FailoverDevice {
-	create(t, gateway, name, "writeback")
+	create(t, gateway, name, "volatile")
 	dialNBD(t, primary, name)
 	dialNBD(t, gateway, name)
 	return gateway.NBD().FollowerOf(clienttest.MediumID(t, primary, name))

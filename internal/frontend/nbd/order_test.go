@@ -26,7 +26,7 @@ func TestReconnectAtAnotherGateway(t *testing.T) {
 		"abandoned": r.testAbandoned, "silent": r.testSilentGateway, "multiconn": r.testLiveConnectionsStay,
 	} {
 		t.Run(name, func(t *testing.T) {
-			create(t, r.primary, name, "writeback")
+			create(t, r.primary, name, "volatile")
 			_, release := clienttest.Hold(t, r.primary, name)
 			defer release()
 			test(t, name)

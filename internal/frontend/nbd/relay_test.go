@@ -24,7 +24,7 @@ func testRelayNBD(t *testing.T) {
 	first := servertest.New(t, "--disk", clienttest.Dir(t))
 	second := servertest.Join(t, first)
 	ctx := t.Context()
-	create(t, second, "disk1", "writeback")
+	create(t, second, "disk1", "volatile")
 	near := dialNBD(t, second, "disk1")
 	data := bytes.Repeat([]byte("relayed "), 100<<10)
 	if err := near.WriteAt(ctx, data, 4096, false); err != nil {
@@ -90,7 +90,7 @@ func TestRelayRace(t *testing.T) {
 func testRelayRace(t *testing.T) {
 	first := servertest.New(t, "--disk", clienttest.Dir(t))
 	second := servertest.Join(t, first)
-	create(t, first, "disk1", "writeback")
+	create(t, first, "disk1", "volatile")
 	var wg sync.WaitGroup
 	for _, s := range []*server.Server{first, second, first, second} {
 		wg.Go(func() {

@@ -48,7 +48,7 @@ func testGatewayReplays(t *testing.T) {
 		"late": r.testLateReplay, "turns": r.testTurns, "busy": r.testBusy, "roles": r.testRoles,
 	} {
 		t.Run(name, func(t *testing.T) {
-			create(t, r.gateway, name, "writeback")
+			create(t, r.gateway, name, "volatile")
 			openAt(t, r.primary, name)
 			test(t, name)
 		})

@@ -34,7 +34,7 @@ func newReplicaSetup(t *testing.T, flags ...string) *replicaSetup {
 	s := &replicaSetup{T: t, data: make([]byte, 2<<20)}
 	s.gateway = servertest.New(t, append(flags, "--disk", clienttest.Dir(t))...)
 	s.primary = servertest.Join(t, s.gateway, flags...)
-	clienttest.CreateVolume(t, s.gateway, "disk1", "writeback")
+	clienttest.CreateVolume(t, s.gateway, "disk1", "volatile")
 	s.writer = clienttest.DialNBD(t, s.primary, "disk1")
 	s.write(0, 3<<19, true) // The rest is a hole.
 	return s

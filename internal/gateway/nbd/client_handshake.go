@@ -25,6 +25,8 @@ type DialOptions struct {
 	NoStructured bool
 	// Share asks a server of the same machine to share memory, for Fetch.
 	Share bool
+	// Cached lets the server acknowledge writes from its cache. The caller must not go on silently over a new connection.
+	Cached bool
 	// Attachment, if set, is told to the server. Only that of a gateway asks for metadata contexts.
 	Attachment *Attachment
 	// GreetTimeout, if set, bounds the connection and the greeting, which a server that runs
@@ -230,6 +232,11 @@ func (d *dialer) choose() (p proposal, err error) {
 	}
 	if a := d.o.Attachment; a != nil {
 		if p.attached, err = d.ask(optAttach, appendAttachment(nil, *a), nil); err != nil {
+			return p, err
+		}
+	}
+	if d.o.Cached {
+		if _, err = d.ask(optCached, nil, nil); err != nil {
 			return p, err
 		}
 	}

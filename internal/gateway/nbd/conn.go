@@ -50,6 +50,7 @@ type conn struct {
 	dev      Device        // opened, or what is in it behind limit
 	limit    *qos.Throttle // nil if opened has none
 	readOnly bool
+	durable  bool     // Every change has FUA (durable.go).
 	contexts []string // the index is the id
 	share    *share   // nil if the client has not asked for one
 
@@ -137,6 +138,7 @@ func (c *conn) upgrade(tc *tls.Conn) {
 // attach gives the connection its device.
 func (c *conn) attach(asked string, dev Device, info Info) {
 	c.export, c.opened, c.dev, c.readOnly = info.Name, dev, dev, info.ReadOnly
+	c.durable = info.Durable && !c.neg.cached
 	c.quota = c.clients.join(dev)
 	if l, ok := dev.(*limited); ok { // one wait for a request, not for each of its parts
 		c.dev, c.limit = l.Device, l.q

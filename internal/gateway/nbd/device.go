@@ -63,4 +63,5 @@ type Info struct {
 	ReadOnly    bool
 	Epochs      Epochs // for an attachment (SessionOf)
 	Changing    bool   // another connection may get other data, so the client must use only one
+	Durable     bool   // A change is durable before its reply, unless the client asks for the cache (durable.go).
 }

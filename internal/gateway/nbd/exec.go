@@ -92,7 +92,7 @@ func (c *conn) execute(r *request) {
 		c.failWith(r, err, r.off)
 		return
 	}
-	off, n, fua := int64(r.off), int64(r.n), r.flags&cmdFUA != 0
+	off, n, fua := int64(r.off), int64(r.n), r.flags&cmdFUA != 0 || c.durable
 	switch r.typ {
 	case cmdRead:
 		c.runRead(r)
@@ -294,6 +294,9 @@ func (c *conn) failWith(r *request, err error, at uint64) {
 // fail replaces whatever reply there is by an error, with text where the client
 // can take it.
 func (c *conn) fail(r *request, code uint32, why string, at uint64) {
+	if code == errnoShutdown && c.durable {
+		c.hangup()
+	}
 	r.failed = true
 	r.out, r.heads = r.out[:0], r.heads[:0]
 	if !c.neg.structured {

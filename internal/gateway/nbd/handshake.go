@@ -29,6 +29,7 @@ type negotiation struct {
 	metaName   string   // the export that contexts were chosen for
 	contexts   []string // chosen by SET_META_CONTEXT; the index is the id
 	session    *Session // of an attachment, else nil
+	cached     bool     // The client has sent optCached.
 }
 
 // negotiate runs the handshake. When it returns nil, the connection is in the
@@ -146,6 +147,8 @@ func (c *conn) option(opt uint32, data []byte) (done bool, err error) {
 		return false, c.optionShare(data)
 	case optAttach:
 		return false, c.optionAttach(data)
+	case optCached:
+		return false, c.optionCached(data)
 	}
 	return false, c.replyError(opt, repUnsup, fmt.Sprintf("option %d is not supported", opt))
 }
