@@ -14,7 +14,8 @@
 // SQLite, on two mounts; Redis's counters, lists and transactions. A run fails on
 // a panic or an exit that nobody asked for (crashes.go), on a successful answer
 // that contradicts a client's model (models.go), on a client that is not served
-// again after a fault, and on HEALTHY while one is not served (health.go).
+// again after a fault, and on HEALTHY while one is not served (health.go). One more client
+// uses a default volume as QEMU does: it reconnects, and replays nothing.
 //
 // Gray faults (gray.go, vanish.go) leave every server running. They are judged by
 // the registers (registers.go), which have a reader and a writer at every server.

@@ -11,11 +11,12 @@ import (
 
 const (
 	writebackVolume = "writeback"
+	guestVolume     = "guest"
 	blocksEach      = 256 // Each client owns this many blocks of the volume.
 )
 
 func (l *Load) addBlocks(ctx context.Context, seed uint64) error {
-	if _, err := l.c.Servers[0].Atoll(ctx, "volume", "create", writebackVolume, "16M"); err != nil {
+	if _, err := l.c.Servers[0].Atoll(ctx, "volume", "create", writebackVolume, "16M", "--cache", "volatile"); err != nil {
 		return err
 	}
 	for i, s := range []*Server{l.c.Servers[1], l.c.Servers[3]} {
@@ -23,6 +24,12 @@ func (l *Load) addBlocks(ctx context.Context, seed uint64) error {
 			c: l.c, at: s, volume: writebackVolume, seed: seed, first: i * blocksEach, rng: rand.New(rand.NewPCG(seed, uint64(i))),
 		})
 	}
+	if _, err := l.c.Servers[0].Atoll(ctx, "volume", "create", guestVolume, "16M"); err != nil {
+		return err
+	}
+	l.add("guest's volume", l.c.Servers[1], 50*time.Millisecond, &blockClient{
+		c: l.c, at: l.c.Servers[1], volume: guestVolume, guest: true, seed: seed, rng: rand.New(rand.NewPCG(seed, 2)),
+	})
 	return nil
 }
 
@@ -33,6 +40,7 @@ type blockClient struct {
 	c      *Cluster
 	at     *Server
 	volume string
+	guest  bool // A guest reconnects without replay, as QEMU does, so it relies on every acknowledged write and needs no flush.
 	seed   uint64
 	first  int
 	rng    *rand.Rand
@@ -77,7 +85,7 @@ func (b *blockClient) step(ctx context.Context) error {
 		fillStamp(p, b.seed, b.first+i, stamp)
 		err = b.conn.WriteAt(ctx, p, off, false)
 	}
-	if err == nil {
+	if err == nil && !b.guest {
 		err = b.conn.Flush(ctx)
 	}
 	if err != nil {

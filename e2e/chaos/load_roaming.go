@@ -73,7 +73,7 @@ func (s *Server) isPrimary(ctx context.Context, medium string) bool {
 	return err == nil && v.Server == s.Name
 }
 
-// extentClient reads one extent again and again, and sometimes rewrites it.
+// extentClient reads one extent again and again, and sometimes rewrites it. Like a guest, it neither flushes nor replays.
 type extentClient struct {
 	blockClient
 	steps int
@@ -97,7 +97,7 @@ func (e *extentClient) rewrite(ctx context.Context) error {
 		fillStamp(p[i*blockBytes:][:blockBytes], e.seed, i, e.stamp)
 		e.blocks[i].unknown = append(e.blocks[i].unknown, e.stamp)
 	}
-	if err := e.conn.WriteAt(ctx, p, 0, true); err != nil {
+	if err := e.conn.WriteAt(ctx, p, 0, false); err != nil {
 		return err
 	}
 	for i := range roamingBlocks {

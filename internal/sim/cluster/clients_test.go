@@ -66,7 +66,7 @@ func (m *medium) startClients() {
 		wg.Wait()
 	}
 	clients := 1 + m.w.rng.IntN(3)
-	if m.kind == writeback {
+	if m.kind == volatile || m.kind == guest {
 		clients = 1
 	}
 	for range clients {

@@ -120,6 +120,9 @@ func (w *world) drawRedundancy() string {
 
 func (w *world) createMedium() (*medium, error) {
 	k := pick(w, w.plan.kinds...)
+	if k == volatile && w.lastID%2 == 0 {
+		k = guest
+	}
 	name, redundancy := fmt.Sprint(k.name, w.nextID()), w.drawRedundancy()
 	var err error
 	switch k {

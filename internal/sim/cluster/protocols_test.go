@@ -33,16 +33,20 @@ type kind struct {
 }
 
 var (
-	writethrough = &kind{"writethrough", 128, 64, dialNBD(false)}
-	writeback    = &kind{"writeback", 128, 64, dialNBD(true)}
+	writethrough = &kind{"writethrough", 128, 64, dialNBD(nbdConnection{})}
+	volatile     = &kind{"volatile", 128, 64, dialNBD(nbdConnection{flushesReads: true, flushesWrites: true})}
 	database     = &kind{"database", 8, 1, dialRedis}
 	bucket       = &kind{"bucket", 8, 1, dialS3}
 	fileSystem   = &kind{"files", fileCount, 1, dialMount}
 
-	kinds = []*kind{writethrough, writeback, database, bucket, fileSystem}
+	kinds = []*kind{writethrough, volatile, database, bucket, fileSystem}
+
+	// A guest's volume has the default cache mode, and takes the place of every other volatile one. Its client
+	// reconnects without replay, as QEMU does, so a write counts once it is acknowledged.
+	guest = &kind{"writeback", 128, 64, dialNBD(nbdConnection{flushesReads: true})}
 )
 
-func (k *kind) isVolume() bool { return k == writethrough || k == writeback }
+func (k *kind) isVolume() bool { return k == writethrough || k == volatile || k == guest }
 
 func blockSize(int64) int { return atoll.BlockSize }
 
@@ -51,15 +55,15 @@ func itemSize(value int64) int { return stampSize << (value % 14) }
 
 type nbdConnection struct {
 	*nbd.Client
-	flushes bool
+	flushesReads, flushesWrites bool
 }
 
-func dialNBD(flushes bool) func(context.Context, *machine, string) (connection, error) {
+func dialNBD(model nbdConnection) func(context.Context, *machine, string) (connection, error) {
 	return func(ctx context.Context, at *machine, name string) (connection, error) {
 		c, err := nbd.Dial(ctx, nbd.Address{Network: "unix", Addr: nbdSocket, Export: name}.String(), nbd.DialOptions{
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return at.net.Dial(ctx, "unix:"+nbdSocket) },
 		})
-		return nbdConnection{c, flushes && !strings.Contains(name, "@")}, err
+		return nbdConnection{c, model.flushesReads && !strings.Contains(name, "@"), model.flushesWrites}, err
 	}
 }
 
@@ -70,23 +74,23 @@ func (c nbdConnection) read(ctx context.Context, key, n int) (values []int64, er
 	for i := range n {
 		values = append(values, decode(key+i, data[i*atoll.BlockSize:][:atoll.BlockSize], blockSize))
 	}
-	return values, c.flushAfter(ctx, err)
+	return values, c.flushIf(ctx, c.flushesReads, err)
 }
 
 func (c nbdConnection) write(ctx context.Context, key, n int, value int64) error {
 	off := int64(key) * atoll.BlockSize
 	if value == 0 {
-		return c.flushAfter(ctx, c.Zero(ctx, off, int64(n)*atoll.BlockSize, true, false))
+		return c.flushIf(ctx, c.flushesWrites, c.Zero(ctx, off, int64(n)*atoll.BlockSize, true, false))
 	}
 	data := make([]byte, 0, n*atoll.BlockSize)
 	for i := range n {
 		data = append(data, encode(key+i, value, atoll.BlockSize)...)
 	}
-	return c.flushAfter(ctx, c.WriteAt(ctx, data, off, false))
+	return c.flushIf(ctx, c.flushesWrites, c.WriteAt(ctx, data, off, false))
 }
 
-func (c nbdConnection) flushAfter(ctx context.Context, err error) error {
-	if err != nil || !c.flushes {
+func (c nbdConnection) flushIf(ctx context.Context, wanted bool, err error) error {
+	if err != nil || !wanted {
 		return err
 	}
 	return c.Flush(ctx)
