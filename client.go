@@ -130,6 +130,7 @@ type VolumeInfo struct {
 	Class, ColdClass string // These fields are as in CreateOptions.
 	ColdAfter        time.Duration
 	MinReplicas      int
+	Exclusive        bool
 }
 
 func volumeInfo(v *atollv1.Volume) VolumeInfo {
@@ -137,7 +138,7 @@ func volumeInfo(v *atollv1.Volume) VolumeInfo {
 		Name: v.Name, Size: v.SizeBytes, Replicas: int(v.Replicas), Cache: v.Cache, Owner: v.Owner, Description: v.Description,
 		Created: v.Created.AsTime(), Parent: v.Parent, Versions: int(v.GetVersions()), Last: v.GetLast(), Release: v.GetRelease(),
 		URLs: v.Urls, Properties: v.Properties, Class: v.DiskClass, ColdClass: v.ColdClass, ColdAfter: v.ColdAfter.AsDuration(),
-		MinReplicas: int(v.MinReplicas),
+		MinReplicas: int(v.MinReplicas), Exclusive: v.Exclusive,
 	}
 }
 
@@ -146,6 +147,12 @@ func volumeInfo(v *atollv1.Volume) VolumeInfo {
 func (c *Client) SetMinReplicas(ctx context.Context, name string, n int) error {
 	minimum := int32(n)
 	_, err := c.api.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, MinReplicas: &minimum})
+	return err
+}
+
+// SetExclusive changes CreateOptions.Exclusive of a volume. Clients that have it open stay connected.
+func (c *Client) SetExclusive(ctx context.Context, name string, exclusive bool) error {
+	_, err := c.api.Volumes.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: name, Exclusive: &exclusive})
 	return err
 }
 
@@ -162,6 +169,8 @@ type CreateOptions struct {
 	ColdAfter time.Duration // Sealed data goes to ColdClass at this age.
 
 	MinReplicas int // Writes wait rather than go to fewer replicas. 0 selects the cluster's minimum.
+
+	Exclusive bool // An exclusive volume admits one client at a time, and no restore while it has one.
 }
 
 // Create makes a volume that reads as zeros. It takes room only as it is
@@ -174,7 +183,7 @@ func (c *Client) Create(ctx context.Context, name string, size int64, o *CreateO
 	resp, err := c.api.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{
 		Name: name, SizeBytes: size, Replicas: int32(o.Replicas), Cache: o.Cache, Description: o.Description,
 		Owner: o.Owner, Properties: o.Properties, DiskClass: o.Class, ColdClass: o.ColdClass, ColdAfter: durationpb.New(o.ColdAfter),
-		MinReplicas: int32(o.MinReplicas),
+		MinReplicas: int32(o.MinReplicas), Exclusive: o.Exclusive,
 	})
 	if err != nil {
 		return VolumeInfo{}, err

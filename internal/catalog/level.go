@@ -22,7 +22,8 @@ import (
 //	5  encrypted media; mirrors; users that are limited to a directory
 //	6  rules for copies to remotes; disk classes; e-mail addresses as user names;
 //	   buckets, which are file systems of format 3, and access keys
-//	7  split copysets; a minimum of replicas; ranges of abandoned segments in heads
+//	7  split copysets; a minimum of replicas; ranges of abandoned segments in heads;
+//	   exclusive volumes
 const Level = 7
 
 // LevelFieldExpiry is the level from which hash fields can expire.
@@ -59,6 +60,9 @@ const LevelSplitCopysets = 7
 // LevelMinReplicas is the level from which writes can require a minimum of replicas, which older
 // servers would ignore.
 const LevelMinReplicas = 7
+
+// LevelExclusive is the level from which a volume can be exclusive, which older servers would ignore.
+const LevelExclusive = 7
 
 // LevelAbandonedRanges is the level from which a head can have ranges of abandoned segments, which older
 // servers would drop.

@@ -98,8 +98,11 @@ func (a *App) volumeCreate() *cobra.Command {
 				v := r
 				a.noteIgnoredClasses(req.DiskClass, req.ColdClass, v)
 				a.noteIgnoredMinimum(req.MinReplicas, v)
+				if req.Exclusive && !v.Exclusive {
+					return errIgnored("--exclusive")
+				}
 				return a.Show(v, func() {
-					fmt.Fprintf(a.Out, "%s: %s, thin, %s%s\n", v.Name, a.Size(v.SizeBytes), redundancy(v), a.address(v))
+					fmt.Fprintf(a.Out, "%s: %s, thin, %s%s\n", v.Name, a.Size(v.SizeBytes), redundancy(v)+exclusiveText(v), a.address(v))
 				})
 			})
 		},
@@ -110,6 +113,7 @@ func (a *App) volumeCreate() *cobra.Command {
 	cmd.Flags().StringVar(&req.Description, "description", "", "description, shown in listings")
 	cmd.Flags().StringVar(&sizeText, "size", "", "volume size, instead of SIZE")
 	cmd.Flags().StringVar(&req.Owner, "owner", "", "owner (default: you)")
+	cmd.Flags().BoolVar(&req.Exclusive, "exclusive", false, exclusiveUsage)
 	addMinReplicasFlag(cmd, &req.MinReplicas)
 	addClassFlags(cmd, &req)
 	layout.add(cmd)
@@ -240,6 +244,7 @@ func (a *App) volumeSet() *cobra.Command {
 	req := &atollv1.SetRedundancyRequest{}
 	var minimum int32
 	var cache string
+	var exclusive bool
 	cmd := &cobra.Command{
 		Use:   "set NAME",
 		Short: "Change a volume's redundancy, disk classes or other settings",
@@ -266,42 +271,63 @@ class: immediately, or at the age that --cold-after gives.`,
 			if cache != "" {
 				req.Cache = &cache
 			}
-			converts := req.Redundancy != "" || req.DiskClass != nil || req.ColdClass != nil || req.ColdAfter != nil
-			if !converts && req.MinReplicas == nil && req.Cache == nil {
-				return client.Usagef("nothing to set; for example: %s %s --redundancy ec=2+1", cmd.CommandPath(), args[0])
+			if cmd.Flags().Changed("exclusive") {
+				req.Exclusive = &exclusive
 			}
-			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				req.Name = volumeName(args[0])
-				r, err := c.Volumes.SetRedundancy(ctx, req)
-				if err != nil {
-					return a.DidYouMean(ctx, c, args[0], err)
-				}
-				a.noteIgnoredClasses(req.GetDiskClass(), req.GetColdClass(), r)
-				a.noteIgnoredMinimum(minimum, r)
-				if cache != "" && cache != r.Cache {
-					return errIgnored("--cache")
-				}
-				if a.Output != "table" {
-					return a.JSON(r)
-				}
-				fmt.Fprintf(a.Out, "%s: %s\n", r.Name, redundancy(r))
-				if cache != "" {
-					a.Hint("cache mode %s applies to new connections", cache)
-				}
-				if r.SharedRedundancy != "" {
-					fmt.Fprintf(a.Out, "data shared with its parent keeps %s until you run \"atoll flatten\"\n", r.SharedRedundancy)
-				} else if converts {
-					a.Hint("existing data is converted in the background; \"atoll info\" shows the progress")
-				}
-				return nil
-			})
+			return a.setVolume(cmd, args[0], req)
 		},
 	}
 	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "replicas=N or ec=K+M")
 	addMinReplicasFlag(cmd, &minimum)
 	cmd.Flags().StringVar(&cache, "cache", "", "change between the cache modes writeback and volatile, for new connections")
+	cmd.Flags().BoolVar(&exclusive, "exclusive", false, exclusiveUsage+"; --exclusive=false ends that")
 	addClassChangeFlags(cmd, req)
 	return cmd
+}
+
+// setVolume carries out "volume set".
+func (a *App) setVolume(cmd *cobra.Command, name string, req *atollv1.SetRedundancyRequest) error {
+	converts := req.Redundancy != "" || req.DiskClass != nil || req.ColdClass != nil || req.ColdAfter != nil
+	if !converts && req.MinReplicas == nil && req.Cache == nil && req.Exclusive == nil {
+		return client.Usagef("nothing to set; for example: %s %s --redundancy ec=2+1", cmd.CommandPath(), name)
+	}
+	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+		req.Name = volumeName(name)
+		r, err := c.Volumes.SetRedundancy(ctx, req)
+		if err != nil {
+			return a.DidYouMean(ctx, c, name, err)
+		}
+		a.noteIgnoredClasses(req.GetDiskClass(), req.GetColdClass(), r)
+		a.noteIgnoredMinimum(req.GetMinReplicas(), r)
+		switch {
+		case req.Cache != nil && *req.Cache != r.Cache:
+			return errIgnored("--cache")
+		case req.GetExclusive() && !r.Exclusive:
+			return errIgnored("--exclusive")
+		case a.Output != "table":
+			return a.JSON(r)
+		}
+		fmt.Fprintf(a.Out, "%s: %s\n", r.Name, redundancy(r)+exclusiveText(r))
+		if req.Cache != nil {
+			a.Hint("cache mode %s applies to new connections", r.Cache)
+		}
+		if r.SharedRedundancy != "" {
+			fmt.Fprintf(a.Out, "data shared with its parent keeps %s until you run \"atoll flatten\"\n", r.SharedRedundancy)
+		} else if converts {
+			a.Hint("existing data is converted in the background; \"atoll info\" shows the progress")
+		}
+		return nil
+	})
+}
+
+const exclusiveUsage = "admit one NBD connection or writable device at a time, and refuse a restore meanwhile"
+
+// exclusiveText returns what follows the redundancy of an exclusive volume in a summary.
+func exclusiveText(v *atollv1.Volume) string {
+	if v.Exclusive {
+		return ", exclusive"
+	}
+	return ""
 }
 
 // errIgnored reports a flag that a server has not applied.

@@ -177,6 +177,9 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	a.printClassesOf(v)
 	if v.Kind != kindFS.word && v.Kind != kindDB.word {
 		a.line("cache", "%s", v.Cache)
+		if v.Exclusive {
+			a.line("exclusive", "one client at a time")
+		}
 	}
 	a.lineIf("encryption", mediumEncryptionText(v.Encryption))
 	a.line("created", "%s", moment(v.Created.AsTime()))

@@ -164,16 +164,19 @@ func (v *Volume) storeAttachments(ctx context.Context, change func([]Attachment)
 }
 
 // Attach records an attachment and returns those that it has fenced. It returns ErrBusy if the volume
-// has another and either is exclusive, unless force is set. It replaces the one in the same slot,
+// has another and either, or the volume, is exclusive, unless force is set. It replaces the one in the same slot,
 // whose helper must have died even if its connection lingers after a reboot.
 func (v *Volume) Attach(ctx context.Context, a Attachment, force bool) (fenced []Attachment, err error) {
 	err = v.withAttachments(ctx, func(rec catalog.Medium) error {
 		if err := v.handle.Admit(""); err != nil {
 			return err
 		}
+		if err := v.requireNoPlainClient(ctx, rec); err != nil {
+			return err
+		}
 		others := slices.DeleteFunc(Attachments(rec), func(b Attachment) bool { return b.ID == a.ID })
 		for _, b := range others {
-			conflict := a.Exclusive || b.Exclusive
+			conflict := a.Exclusive || b.Exclusive || settings.Of(rec).Exclusive
 			switch {
 			case force, a.Slot != "" && b.Host == a.Host && b.Slot == a.Slot:
 				fenced = append(fenced, b)
@@ -225,7 +228,7 @@ func (v *Volume) fence(ctx context.Context, id atoll.UUID) (fenced []Attachment,
 }
 
 // WhileDetached runs fn, which replaces or cuts off a medium's data, unless the medium is attached
-// writable: then it returns ErrBusy. No earlier write is replayed afterwards.
+// writable, or is exclusive and in use: then it returns ErrBusy. No earlier write is replayed afterwards.
 func (v *Volume) WhileDetached(ctx context.Context, fn func() error) error {
 	return v.IfDetached(ctx, func() error { return v.Change(ctx, fn) })
 }
@@ -238,6 +241,9 @@ func (v *Volume) IfDetached(ctx context.Context, fn func() error) error {
 	return v.withAttachments(ctx, func(rec catalog.Medium) error {
 		if list := Attachments(rec); len(list) > 0 {
 			return v.errAttached(list[0])
+		}
+		if err := v.requireNoPlainClient(ctx, rec); err != nil {
+			return err
 		}
 		return fn()
 	})

@@ -70,7 +70,7 @@ func (s *Service) Stat(ctx context.Context, name string) (nbd.Info, error) {
 		info.Changing = true
 		return info, err
 	}
-	return nbd.Info{Name: name, Description: Describe(r, 0), Size: r.Size}, nil
+	return nbd.Info{Name: name, Description: Describe(r, 0), Size: r.Size, Exclusive: settings.Of(r).Exclusive}, nil
 }
 
 // maxPeeks bounds how many volumes that are not open here are looked into to

@@ -30,6 +30,7 @@ import (
 //	                             a random ID; the instant; the number of media in the complete group
 //	redundancy, cache, schedule  as the commands take them
 //	volatile                     the cache mode is volatile; cache is then writeback
+//	exclusive                    the volume is exclusive
 //	encrypted                    the cluster encrypted the medium at rest
 //	description, properties      a text, and an object of texts
 //	quota, limits                bytes; {rate, burst, seconds} by the name of each limit

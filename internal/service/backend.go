@@ -182,7 +182,7 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	if err != nil {
 		return nil, err
 	}
-	if err := b.checkMinReplicas(int(r.MinReplicas)); err != nil {
+	if err := cmp.Or(b.checkMinReplicas(int(r.MinReplicas)), b.checkExclusive(r.Exclusive)); err != nil {
 		return nil, err
 	}
 	classes := changeClasses(catalog.Classes{}, &r.DiskClass, &r.ColdClass, r.ColdAfter)
@@ -194,7 +194,7 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 		Created: time.Now().UTC(),
 	}
 	asked := settings.Settings{Cache: settings.CacheMode(r.Cache), Description: r.Description, Redundancy: policy, Classes: classes, Limits: limits}
-	asked.MinReplicas = int(r.MinReplicas)
+	asked.MinReplicas, asked.Exclusive = int(r.MinReplicas), r.Exclusive
 	if err := settings.Create(&m, asked, r.Properties); err != nil {
 		return nil, err
 	}
@@ -408,7 +408,7 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 	}
 	v.RemoteCopies, v.Incomplete = copyStates(b.cat.State(), r), settings.Incomplete.Of(r) != ""
 	v.Attachments = attachmentMessages(export.Attachments(r), g.open[r.ID])
-	v.Encryption = encryptionOf(r)
+	v.Encryption, v.Exclusive = encryptionOf(r), s.Exclusive
 	addClasses(v, s.Classes)
 	v.MinReplicas, v.EffectiveMinReplicas = int32(s.MinReplicas), int32(settings.MinReplicas(b.cat.State(), &r))
 	b.addMirror(v, r)

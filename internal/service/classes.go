@@ -151,6 +151,9 @@ func describeRedundancyChange(q *atollv1.SetRedundancyRequest, v *atollv1.Volume
 	if q.MinReplicas != nil {
 		minimum = fmt.Sprintf(", min-replicas %d", *q.MinReplicas)
 	}
+	if q.Exclusive != nil {
+		minimum += fmt.Sprintf(", exclusive %t", *q.Exclusive)
+	}
 	if q.Cache != nil {
 		minimum += ", cache " + v.GetCache()
 	}

@@ -60,13 +60,13 @@ func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1
 	switch {
 	case r.Redundancy != "":
 		_, err = b.redundancy(r.Redundancy, 0)
-	case !changesClasses(r) && r.MinReplicas == nil && r.Cache == nil:
+	case !changesClasses(r) && r.MinReplicas == nil && r.Cache == nil && r.Exclusive == nil:
 		err = fmt.Errorf("no redundancy: want replicas=N or ec=K+M: %w", atoll.ErrInvalid)
 	}
 	if err == nil && changesClasses(r) { // An older primary would ignore them.
 		err = b.requireClasses()
 	}
-	if err = cmp.Or(err, b.checkMinReplicas(int(r.GetMinReplicas()))); err != nil {
+	if err = cmp.Or(err, b.checkMinReplicas(int(r.GetMinReplicas())), b.checkExclusive(r.GetExclusive())); err != nil {
 		return catalog.Medium{}, err
 	}
 	return naming.Find(ctx, b.cat, name)
@@ -87,6 +87,9 @@ func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetRedundancyReques
 	return settings.Change(m, func(s *settings.Settings) {
 		s.Redundancy, s.Classes = p, classes
 		s.Cache = cmp.Or(settings.CacheMode(r.GetCache()), s.Cache)
+		if r.Exclusive != nil {
+			s.Exclusive = *r.Exclusive
+		}
 		if r.MinReplicas != nil {
 			s.MinReplicas = int(*r.MinReplicas)
 		}

@@ -261,6 +261,9 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	if asked.FitMinReplicas(b.cat.State().Cluster.Level) {
 		notes = append(notes, fmt.Sprintf("%s gets min-replicas %d: its redundancy or the format level does not allow %d", m.Name, asked.MinReplicas, c.Meta.MinReplicas))
 	}
+	if err := b.checkExclusive(asked.Exclusive); err != nil {
+		asked.Exclusive, notes = false, append(notes, fmt.Sprintf("%s is not exclusive here: the format level does not allow it", m.Name))
+	}
 	classes, dropped := b.restoredClasses(m.Name, asked.Redundancy, asked.Classes)
 	asked.Classes, notes = classes, append(notes, dropped...)
 	if c.Meta.Encrypted && !b.volumes.MediumOptions().Encrypts() {

@@ -25,7 +25,8 @@ type Portable struct {
 
 	MinReplicas int `json:"minReplicas,omitempty"`
 
-	Volatile bool `json:"volatile,omitempty"` // Cache is then "writeback", since older releases refuse other modes.
+	Volatile  bool `json:"volatile,omitempty"` // Cache is then "writeback", since older releases refuse other modes.
+	Exclusive bool `json:"exclusive,omitempty"`
 }
 
 // Limit is a qos.Limit in Portable.
@@ -40,7 +41,7 @@ func Export(m catalog.Medium) Portable {
 	s := Of(m)
 	p := Portable{
 		Cache: string(s.Cache), Encrypted: m.Encrypted(), Description: s.Description, Quota: s.Quota, Schedule: s.Schedule,
-		Limits: map[string]Limit{}, Properties: Properties(m), MinReplicas: s.MinReplicas,
+		Limits: map[string]Limit{}, Properties: Properties(m), MinReplicas: s.MinReplicas, Exclusive: s.Exclusive,
 		Class: s.Classes.Class, ColdClass: s.Classes.ColdClass, ColdSeconds: s.Classes.ColdAfter.Seconds(),
 	}
 	if s.Cache == Volatile {
@@ -60,7 +61,7 @@ func Export(m catalog.Medium) Portable {
 // Settings is the inverse of Export, for Create with p.Properties. It leaves out a redundancy or
 // limit that it does not know.
 func (p Portable) Settings() Settings {
-	s := Settings{Cache: CacheMode(p.Cache), Description: p.Description, Quota: p.Quota, Schedule: p.Schedule, MinReplicas: p.MinReplicas}
+	s := Settings{Cache: CacheMode(p.Cache), Description: p.Description, Quota: p.Quota, Schedule: p.Schedule, MinReplicas: p.MinReplicas, Exclusive: p.Exclusive}
 	s.Classes = catalog.Classes{Class: p.Class, ColdClass: p.ColdClass, ColdAfter: time.Duration(p.ColdSeconds * float64(time.Second))}
 	if p.Volatile {
 		s.Cache = Volatile

@@ -27,6 +27,8 @@ type Settings struct {
 	Bucket string // Bucket is api.BucketOn for a file system that is served over S3.
 
 	MinReplicas int // Writes wait rather than go to fewer replicas. 0 selects the cluster's minimum.
+
+	Exclusive bool // An exclusive volume admits one client at a time, and no restore while it has one.
 }
 
 // CacheMode says when a write to a block volume is acknowledged.
@@ -74,6 +76,10 @@ func declarations() []declaration {
 		// The caller checks the format level.
 		declare(rules{key: minReplicasKey, mutable: anytime, inherited: true}, value[int]{
 			field: func(s *Settings) *int { return &s.MinReplicas }, codec: encoded(parseCount, strconv.Itoa), check: CheckMinReplicas,
+		}),
+		// The caller checks the format level.
+		declare(rules{key: reserved + "exclusive", only: catalog.KindVolume, mutable: anytime, inherited: true}, value[bool]{
+			field: func(s *Settings) *bool { return &s.Exclusive }, codec: encoded(func(text string) bool { return text == "true" }, strconv.FormatBool),
 		}),
 		// The caller checks that the cluster has the classes.
 		declare(rules{key: "classes", access: inPolicy, mutable: anytime, inherited: true}, value[catalog.Classes]{

@@ -38,6 +38,7 @@ func samples() map[string]sample {
 		"atoll.quota":        {good: Settings{Quota: 1 << 20}, bad: Settings{Quota: -1}, stored: "1048576", mutable: anytime},
 		"atoll.schedule":     {good: Settings{Schedule: "daily=7"}, bad: Settings{Schedule: "dayly=7"}, stored: "daily=7", mutable: anytime},
 		"atoll.min-replicas": {good: Settings{MinReplicas: 2}, bad: Settings{MinReplicas: 4}, stored: "2", inherited: true, mutable: anytime},
+		"atoll.exclusive":    {good: Settings{Exclusive: true}, stored: "true", only: catalog.KindVolume, inherited: true, mutable: anytime},
 		"atoll.bucket": {good: Settings{Bucket: "true"}, bad: Settings{Bucket: "yes"},
 			stored: "true", only: catalog.KindFS, inherited: true, mutable: anytime},
 	}

@@ -5464,6 +5464,7 @@ type Volume struct {
 	// The redundancy of the data that a clone shares, if that tolerates fewer failures
 	// than its own. It is empty in lists.
 	SharedRedundancy string `protobuf:"bytes,47,opt,name=shared_redundancy,json=sharedRedundancy,proto3" json:"shared_redundancy,omitempty"`
+	Exclusive        bool   `protobuf:"varint,48,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // it admits one client at a time, and no restore while it has one
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -5846,6 +5847,13 @@ func (x *Volume) GetSharedRedundancy() string {
 		return x.SharedRedundancy
 	}
 	return ""
+}
+
+func (x *Volume) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
 }
 
 type Attachment struct {
@@ -6461,6 +6469,7 @@ type CreateVolumeRequest struct {
 	ColdClass     string                 `protobuf:"bytes,13,opt,name=cold_class,json=coldClass,proto3" json:"cold_class,omitempty"`
 	ColdAfter     *durationpb.Duration   `protobuf:"bytes,14,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`
 	MinReplicas   int32                  `protobuf:"varint,15,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"` // as in Volume
+	Exclusive     bool                   `protobuf:"varint,16,opt,name=exclusive,proto3" json:"exclusive,omitempty"`                        // as in Volume
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6600,6 +6609,13 @@ func (x *CreateVolumeRequest) GetMinReplicas() int32 {
 	return 0
 }
 
+func (x *CreateVolumeRequest) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
 type SetRedundancyRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -6610,6 +6626,7 @@ type SetRedundancyRequest struct {
 	ColdAfter     *durationpb.Duration `protobuf:"bytes,5,opt,name=cold_after,json=coldAfter,proto3" json:"cold_after,omitempty"`
 	MinReplicas   *int32               `protobuf:"varint,6,opt,name=min_replicas,json=minReplicas,proto3,oneof" json:"min_replicas,omitempty"`
 	Cache         *string              `protobuf:"bytes,7,opt,name=cache,proto3,oneof" json:"cache,omitempty"` // changes only between writeback and volatile, for new connections
+	Exclusive     *bool                `protobuf:"varint,8,opt,name=exclusive,proto3,oneof" json:"exclusive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6691,6 +6708,13 @@ func (x *SetRedundancyRequest) GetCache() string {
 		return *x.Cache
 	}
 	return ""
+}
+
+func (x *SetRedundancyRequest) GetExclusive() bool {
+	if x != nil && x.Exclusive != nil {
+		return *x.Exclusive
+	}
+	return false
 }
 
 type RecoverVolumeRequest struct {
@@ -18582,7 +18606,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xda\x0f\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xf8\x0f\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -18653,7 +18677,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0fmisplaced_bytes\x18, \x01(\x03H\fR\x0emisplacedBytes\x88\x01\x01\x12!\n" +
 	"\fmin_replicas\x18- \x01(\x05R\vminReplicas\x124\n" +
 	"\x16effective_min_replicas\x18. \x01(\x05R\x14effectiveMinReplicas\x12+\n" +
-	"\x11shared_redundancy\x18/ \x01(\tR\x10sharedRedundancy\x1a=\n" +
+	"\x11shared_redundancy\x18/ \x01(\tR\x10sharedRedundancy\x12\x1c\n" +
+	"\texclusive\x180 \x01(\bR\texclusive\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -18709,7 +18734,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\"%\n" +
 	"\x13WatchFreezeResponse\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xd8\x04\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xf6\x04\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -18735,10 +18760,11 @@ const file_atoll_proto_rawDesc = "" +
 	"cold_class\x18\r \x01(\tR\tcoldClass\x128\n" +
 	"\n" +
 	"cold_after\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12!\n" +
-	"\fmin_replicas\x18\x0f \x01(\x05R\vminReplicas\x1a=\n" +
+	"\fmin_replicas\x18\x0f \x01(\x05R\vminReplicas\x12\x1c\n" +
+	"\texclusive\x18\x10 \x01(\bR\texclusive\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc8\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf9\x02\n" +
 	"\x14SetRedundancyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
@@ -18751,11 +18777,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"cold_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\tcoldAfter\x12&\n" +
 	"\fmin_replicas\x18\x06 \x01(\x05H\x02R\vminReplicas\x88\x01\x01\x12\x19\n" +
-	"\x05cache\x18\a \x01(\tH\x03R\x05cache\x88\x01\x01B\r\n" +
+	"\x05cache\x18\a \x01(\tH\x03R\x05cache\x88\x01\x01\x12!\n" +
+	"\texclusive\x18\b \x01(\bH\x04R\texclusive\x88\x01\x01B\r\n" +
 	"\v_disk_classB\r\n" +
 	"\v_cold_classB\x0f\n" +
 	"\r_min_replicasB\b\n" +
-	"\x06_cache\"*\n" +
+	"\x06_cacheB\f\n" +
+	"\n" +
+	"_exclusive\"*\n" +
 	"\x14RecoverVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"M\n" +
 	"\x11MoveVolumeRequest\x12\x12\n" +

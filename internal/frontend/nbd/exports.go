@@ -182,8 +182,10 @@ func (d exports) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, e
 		}
 		if !mediaset.Mirrored(rec) {
 			info := nbd.Info{Name: rec.Name + strings.TrimPrefix(r.Name, vol), Description: export.Describe(rec, 0)}
-			// An import fails with its connection, so it needs no durable writes.
-			info.Durable = settings.Of(rec).Cache != settings.Volatile && !strings.Contains(info.Name, "@@")
+			if !strings.Contains(info.Name, "@@") { // An import has the volume to itself, and fails with its connection.
+				s := settings.Of(rec)
+				info.Durable, info.Exclusive = s.Cache != settings.Volatile, s.Exclusive
+			}
 			dev, err := d.s.followers.open(ctx, rec, info.Name)
 			if !d.s.env.Router.Renamed(ctx, rec) { // The opening may have waited for a rename.
 				return dev, info, err

@@ -73,6 +73,7 @@ type Target struct {
 	primary *catalog.Process // This is the primary, or nil for this server.
 	Gone    func() bool      // Gone reports whether the target is known to be unusable.
 	leave   func()
+	local   *export.Volume // local is nil if the primary is remote.
 
 	since   atoll.Epoch  // since is nbd.Epochs.Since, or 0 if the primary has not sent it.
 	role    nbd.Role     // The primary assigns the role.
@@ -125,6 +126,9 @@ func (fs *followers) open(ctx context.Context, rec catalog.Medium, export string
 		err := f.join(ctx, rec.Size)
 		if err == nil {
 			err = f.awaitOtherGateways(ctx)
+		}
+		if err == nil && settings.Of(rec).Exclusive && !f.isImport() {
+			err = f.requireAlone(ctx)
 		}
 		if err == nil {
 			return f.dev, nil
@@ -468,7 +472,7 @@ func (f *FailoverDevice) connect(ctx context.Context, fromRemote bool) (*Target,
 	if primary == nil {
 		o := local.Open
 		at := &Target{
-			Device: &localDevice{export.Of(o).Device(), o}, epoch: o.Medium().Epoch(), leave: local.Leave,
+			Device: &localDevice{export.Of(o).Device(), o}, epoch: o.Medium().Epoch(), leave: local.Leave, local: export.Of(o),
 			Gone: func() bool { return !o.Medium().Valid() },
 		}
 		if !fromRemote {

@@ -63,5 +63,6 @@ type Info struct {
 	ReadOnly    bool
 	Epochs      Epochs // for an attachment (SessionOf)
 	Changing    bool   // another connection may get other data, so the client must use only one
+	Exclusive   bool   // The export refuses a second connection.
 	Durable     bool   // A change is durable before its reply, unless the client asks for the cache (durable.go).
 }

@@ -238,7 +238,7 @@ func (c *conn) transmissionFlags(info Info) uint16 {
 	if info.ReadOnly {
 		flags = flagsReadOnly
 	}
-	if info.Changing {
+	if info.Changing || info.Exclusive {
 		flags &^= flagMultiConn
 	}
 	if c.neg.structured {
