@@ -3,7 +3,7 @@
 // the tests build from programs of the machine, with testdata/guestinit as its
 // init. The kernel's file systems run on the volume as a virtio disk while the
 // power of guest and server is cut, and the kernel's own NBD client uses it over
-// the network.
+// the network. One guest goes on while servers are killed, and migrates between them.
 //
 // A power cut takes the guest, the server and, where the tests run as root with
 // FUSE and loop devices, parts of what the server's own disk had in its cache.

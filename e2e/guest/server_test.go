@@ -22,7 +22,8 @@ type server struct {
 	l       *lab
 	dir     string
 	api     string
-	nbd     string // on TCP
+	nbd     string   // on TCP
+	args    []string // These flags follow the others, and override them.
 	cmd     *exec.Cmd
 	log     tail
 	started time.Duration
@@ -77,6 +78,7 @@ func (s *server) start() {
 	}
 	defer ready.Close()
 	s.cmd = exec.Command(s.l.binary, "server", "--data", s.data(), "--listen", s.api, "--nbd", s.nbd, "--log-level", "warn", "--spare", "1")
+	s.cmd.Args = append(s.cmd.Args, s.args...)
 	s.cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+path, "XDG_RUNTIME_DIR="+s.dir)
 	s.cmd.Stdout, s.cmd.Stderr = &s.log, &s.log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -111,11 +113,15 @@ func (s *server) kill() {
 	s.cmd = nil
 }
 
+// command returns a command of the program that talks to the server.
+func (s *server) command(args ...string) *exec.Cmd {
+	return exec.Command(s.l.binary, append(args, "--server", "unix:"+s.socket())...)
+}
+
 // atoll runs a command of the program that must succeed.
 func (s *server) atoll(args ...string) string {
 	s.t.Helper()
-	cmd := exec.Command(s.l.binary, append(args, "--server", "unix:"+s.socket())...)
-	out, err := cmd.CombinedOutput()
+	out, err := s.command(args...).CombinedOutput()
 	if err != nil {
 		s.t.Fatalf("atoll %s: %v\n%s", strings.Join(args, " "), err, out)
 	}

@@ -135,17 +135,19 @@ type guestOptions struct {
 	memory  int    // MiB (256)
 	cpus    int    // (1)
 	args    map[string]string
+	qemu    []string // These arguments follow the others, and override them.
 }
 
 // vm is a running guest.
 type vm struct {
-	t       *testing.T
-	cmd     *exec.Cmd
-	lines   chan string // what init reports; closed at the end
-	begin   time.Time
-	console tail
-	wg      sync.WaitGroup
-	once    sync.Once
+	t        *testing.T
+	cmd      *exec.Cmd
+	lines    chan string // what init reports; closed at the end
+	begin    time.Time
+	keyboard io.Writer // The guest reads this from its console.
+	console  tail
+	wg       sync.WaitGroup
+	once     sync.Once
 }
 
 // tail keeps the end of what is written to it.
@@ -202,7 +204,10 @@ func (l *lab) boot(t *testing.T, o guestOptions) *vm {
 		args = append(args, "-netdev", "user,id=net", "-device", "virtio-net-pci,netdev=net,romfile=")
 	}
 	v := &vm{t: t, lines: make(chan string, 1<<16), begin: time.Now()}
-	v.cmd = exec.Command("qemu-system-x86_64", args...)
+	v.cmd = exec.Command("qemu-system-x86_64", append(args, o.qemu...)...)
+	if v.keyboard, err = v.cmd.StdinPipe(); err != nil {
+		t.Fatal(err)
+	}
 	v.cmd.Stdout, v.cmd.Stderr = &v.console, &v.console
 	v.cmd.ExtraFiles = []*os.File{reportTo}
 	v.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -48,6 +48,8 @@ func (g *guest) run() error {
 	switch g.args["task"] {
 	case "powercut":
 		return g.powercut()
+	case "steady":
+		return g.steady()
 	case "nbdclient":
 		return g.nbdClient()
 	case "blockdev":
