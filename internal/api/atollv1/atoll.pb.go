@@ -2701,7 +2701,7 @@ type AddDiskRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`                            // absolute, on the server's machine
 	DiskClass     string                 `protobuf:"bytes,2,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"` // empty: as detected
-	Standby       bool                   `protobuf:"varint,3,opt,name=standby,proto3" json:"standby,omitempty"`                     // a new node starts as drained, until it is named as a heir or made active
+	Standby       bool                   `protobuf:"varint,3,opt,name=standby,proto3" json:"standby,omitempty"`                     // if the node would add a replica, it starts as drained, until it is named as an heir
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
