@@ -67,6 +67,11 @@ func TestMkfsKeepsData(t *testing.T) {
 		t.Fatalf("no superblock of ext4, %v", err)
 	}
 
+	s.create(prefix+"exclusive", "64M", "--exclusive")
+	if r := attach("exclusive"); r.code != 0 {
+		t.Errorf("an exclusive volume is not formatted: %s", r.err)
+	}
+
 	// A blkid that fails is no evidence that the file system is not there.
 	if err := os.WriteFile(filepath.Join(s.dir, "blkid"), []byte("#!/bin/sh\nexit 4\n"), 0o755); err != nil {
 		t.Fatal(err)

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -301,10 +302,14 @@ func (a *App) openVolume(ctx context.Context, v *atollv1.Volume, conns int) (*tr
 
 // OpenVolume is App.openVolume with the client that told the volume's addresses.
 func OpenVolume(ctx context.Context, c *api.Client, v *atollv1.Volume, conns int) (*transfer.NBD, error) {
+	return openVolumeWith(ctx, c, v, conns, transfer.OpenNBD)
+}
+
+func openVolumeWith(ctx context.Context, c *api.Client, v *atollv1.Volume, conns int, open func(context.Context, string, int, *tls.Config) (*transfer.NBD, error)) (*transfer.NBD, error) {
 	err := error(nil)
 	for _, u := range v.Urls {
 		var d *transfer.NBD
-		if d, err = transfer.OpenNBD(ctx, u, conns, c.TLSFor(ctx, u)); err == nil {
+		if d, err = open(ctx, u, conns, c.TLSFor(ctx, u)); err == nil {
 			return d, nil
 		}
 	}

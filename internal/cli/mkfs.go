@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/transfer"
 )
 
 // scanTimeout bounds the search for data in 2 GiB of a volume.
@@ -70,7 +71,7 @@ func (a *App) firstData(ctx context.Context, v *atollv1.Volume) (at int64, err e
 		return 0, err
 	}
 	defer c.Close()
-	d, err := OpenVolume(ctx, c, v, 1)
+	d, err := openVolumeWith(ctx, c, v, 1, transfer.OpenNBDReader)
 	if err != nil {
 		return 0, err
 	}

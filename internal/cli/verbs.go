@@ -67,7 +67,7 @@ func (a *App) verbs(k kind) []verb {
 
 // hideDeviceFlags hides the flags that apply only to block devices.
 func hideDeviceFlags(c *cobra.Command) {
-	for _, name := range []string{"freeze", "force", "cache"} {
+	for _, name := range []string{"freeze", "force", "cache", "exclusive"} {
 		if f := c.Flags().Lookup(name); f != nil {
 			f.Hidden = true
 		}

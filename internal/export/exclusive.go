@@ -33,7 +33,7 @@ func AwaitUnused(ctx context.Context, rec catalog.Medium, inUse func() (bool, er
 		}
 		if time.Now().After(deadline) || backoff.Wait(ctx) != nil {
 			return api.WithHint(fmt.Errorf("volume %q is exclusive, and an NBD client has it open: %w", rec.Name, atoll.ErrBusy),
-				fmt.Sprintf("stop that client; for a live migration, or if it died with its server, run %q", "atoll volume set "+rec.Name+" --exclusive=false"))
+				fmt.Sprintf("stop that client; for a live migration, or if it ended while its server was down, run %q", "atoll volume set "+rec.Name+" --exclusive=false"))
 		}
 	}
 }

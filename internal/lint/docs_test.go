@@ -43,6 +43,7 @@ var formats = []struct{ title, file string }{
 	{"NBD: memory shared with clients", "internal/gateway/nbd/shared.go"},
 	{"NBD: attachments", "internal/gateway/nbd/attachment.go"},
 	{"NBD: cached writes", "internal/gateway/nbd/durable.go"},
+	{"NBD: readers", "internal/gateway/nbd/reader.go"},
 	{"NBD: locations for reads from a local replica", "internal/frontend/nbd/locateformat.go"},
 	{"S3: locations for reads from a replica", "internal/gateway/s3/locateformat.go"},
 	{"NBD: the gateways of a volume", "internal/catalog/volumegateways.go"},

@@ -25,6 +25,15 @@ func OpenNBD(ctx context.Context, uri string, conns int, conf *tls.Config) (*NBD
 	return &NBD{p}, nil
 }
 
+// OpenNBDReader connects to an export for reading only, even if it is an exclusive volume that is in use.
+func OpenNBDReader(ctx context.Context, uri string, conns int, conf *tls.Config) (*NBD, error) {
+	p, err := nbd.Open(ctx, uri, conns, nbd.DialOptions{TLS: conf, Share: true, Reader: true})
+	if err != nil {
+		return nil, err
+	}
+	return &NBD{p}, nil
+}
+
 // Size returns the volume's size in bytes.
 func (d *NBD) Size() int64 { return d.pool.Size() }
 

@@ -105,7 +105,7 @@ func (s *Service) firstData(ctx context.Context, described *atollv1.Volume) (int
 	err := fmt.Errorf("no server has an NBD address: %w", atoll.ErrUnavailable)
 	for _, url := range described.Urls {
 		var disk *transfer.NBD
-		if disk, err = transfer.OpenNBD(ctx, url, 1, s.o.Cluster.API.TLSFor(ctx, url)); err == nil {
+		if disk, err = transfer.OpenNBDReader(ctx, url, 1, s.o.Cluster.API.TLSFor(ctx, url)); err == nil {
 			at, err := disk.FirstData(ctx, scanTimeout)
 			return at, errors.Join(err, disk.Close())
 		}

@@ -29,13 +29,14 @@ func TestExclusiveVolume(t *testing.T) {
 }
 
 func testExclusiveVolume(t *testing.T) {
-	gateway, primary := servertest.Pair(t)
 	for name, test := range map[string]func(exclusiveVolume){
-		"local":  func(v exclusiveVolume) { v.testGuestAt(primary) },
-		"remote": func(v exclusiveVolume) { v.testGuestAt(gateway) },
+		"local":  func(v exclusiveVolume) { v.testGuestAt(v.primary) },
+		"remote": func(v exclusiveVolume) { v.testGuestAt(v.gateway) },
+		"stop":   exclusiveVolume.testStoppedGateway,
 		"device": exclusiveVolume.testDevice, "migration": exclusiveVolume.testMigration, "crash": exclusiveVolume.testDeadGateway,
 	} {
 		t.Run(name, func(t *testing.T) {
+			gateway, primary := servertest.Pair(t)
 			control := client(t, gateway)
 			clienttest.Succeeds(t)(control.Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20, Exclusive: true}))
 			openAt(t, primary, name)
@@ -98,6 +99,21 @@ func (v exclusiveVolume) testGuestAt(s *server.Server) {
 func (v exclusiveVolume) testDevice() {
 	clienttest.NoError(v.t, v.attach(1))
 	v.wantHeld()
+	reader, err := virtualtest.DialNBD(v.t.Context(), nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(v.gateway), Export: v.name}.String(), nbd.DialOptions{Reader: true})
+	clienttest.NoError(v.t, err)
+	defer reader.Close()
+	if !reader.Features().ReadOnly {
+		v.t.Error("a reader may write")
+	}
+}
+
+// The guest waits for its server's restart, and must not find another disk then.
+func (v exclusiveVolume) testStoppedGateway() {
+	dialNBD(v.t, v.primary, v.name)
+	clienttest.Stop(v.t, v.primary)
+	want(v.t, v.restore(), atoll.ErrBusy)
+	dialNBD(v.t, v.gateway, v.name).Close()
+	clienttest.NoError(v.t, v.restore())
 }
 
 func (v exclusiveVolume) testMigration() {

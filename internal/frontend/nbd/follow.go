@@ -93,7 +93,10 @@ type followers struct {
 	life context.Context // This context bounds calls to other servers.
 	end  context.CancelFunc
 	byID sync.Map // byID finds a *FailoverDevice by its id, until its last request has ended.
-	mu   struct {
+
+	stopping atomic.Bool // The server is disconnecting its clients.
+
+	mu struct {
 		sync.Mutex
 		by   map[string]*FailoverDevice
 		devs map[nbd.Device]*FailoverDevice
@@ -127,7 +130,7 @@ func (fs *followers) open(ctx context.Context, rec catalog.Medium, export string
 		if err == nil {
 			err = f.awaitOtherGateways(ctx)
 		}
-		if err == nil && settings.Of(rec).Exclusive && !f.isImport() {
+		if err == nil && settings.Of(rec).Exclusive && !f.isImport() && !nbd.OnlyReads(ctx) {
 			err = f.requireAlone(ctx)
 		}
 		if err == nil {

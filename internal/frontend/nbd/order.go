@@ -18,6 +18,7 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/route"
+	"github.com/atollstore/atoll/internal/settings"
 )
 
 // A plain client has no identity, so any new connection may be that of a client which has left writes
@@ -71,6 +72,11 @@ func (f *FailoverDevice) unregister() {
 	}
 	ctx, cancel := context.WithTimeout(f.set.life, unregisterTimeout)
 	defer cancel()
+	if f.set.stopping.Load() { // The client of an exclusive volume may be waiting for this server's restart.
+		if rec, err := f.set.s.env.Catalog.Medium(ctx, f.Rec.ID); err == nil && settings.Of(rec).Exclusive {
+			return
+		}
+	}
 	_ = f.set.s.env.Catalog.RemoveVolumeGateway(ctx, f.record()) // The volume's next client removes it otherwise.
 }
 

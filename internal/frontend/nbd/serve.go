@@ -53,6 +53,7 @@ const nbdDrain = 3 * time.Second
 
 // Close implements frontend.Frontend.
 func (s *Frontend) Close() error {
+	s.followers.stopping.Store(true)
 	defer s.watchers.Wait()
 	defer s.followers.end()
 	defer time.AfterFunc(nbdDrain, s.followers.end).Stop() // This cancels calls that another server does not answer.

@@ -27,6 +27,8 @@ type DialOptions struct {
 	Share bool
 	// Cached lets the server acknowledge writes from its cache. The caller must not go on silently over a new connection.
 	Cached bool
+	// Reader asks for a read-only connection, which an exclusive volume admits beside its user.
+	Reader bool
 	// Attachment, if set, is told to the server. Only that of a gateway asks for metadata contexts.
 	Attachment *Attachment
 	// GreetTimeout, if set, bounds the connection and the greeting, which a server that runs
@@ -237,6 +239,11 @@ func (d *dialer) choose() (p proposal, err error) {
 	}
 	if d.o.Cached {
 		if _, err = d.ask(optCached, nil, nil); err != nil {
+			return p, err
+		}
+	}
+	if d.o.Reader {
+		if _, err = d.ask(optReader, nil, nil); err != nil {
 			return p, err
 		}
 	}

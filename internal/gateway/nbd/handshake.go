@@ -30,6 +30,7 @@ type negotiation struct {
 	contexts   []string // chosen by SET_META_CONTEXT; the index is the id
 	session    *Session // of an attachment, else nil
 	cached     bool     // The client has sent optCached.
+	reader     bool     // The client has sent optReader.
 }
 
 // negotiate runs the handshake. When it returns nil, the connection is in the
@@ -149,6 +150,8 @@ func (c *conn) option(opt uint32, data []byte) (done bool, err error) {
 		return false, c.optionAttach(data)
 	case optCached:
 		return false, c.optionCached(data)
+	case optReader:
+		return false, c.optionReader(data)
 	}
 	return false, c.replyError(opt, repUnsup, fmt.Sprintf("option %d is not supported", opt))
 }
@@ -352,7 +355,7 @@ func (c *conn) open(name string) (Info, error) {
 			return Info{}, err
 		}
 	}
-	dev, info, err := c.s.o.Exports.Open(WithSession(ctx, c.neg.session), name)
+	dev, info, err := c.s.o.Exports.Open(context.WithValue(WithSession(ctx, c.neg.session), readerKey{}, c.neg.reader), name)
 	if err != nil {
 		return Info{}, err
 	}
@@ -363,7 +366,7 @@ func (c *conn) open(name string) (Info, error) {
 	if info.Name == "" {
 		info.Name = name
 	}
-	info.Size, info.ReadOnly = dev.Size(), info.ReadOnly || dev.ReadOnly()
+	info.Size, info.ReadOnly = dev.Size(), info.ReadOnly || dev.ReadOnly() || c.neg.reader
 	if c.neg.session != nil {
 		c.ctx = WithSession(c.ctx, c.neg.session)
 	}
