@@ -268,7 +268,10 @@ func encrypt(w *world, m *medium) error {
 	if err != nil {
 		return err
 	}
-	return w.awaitTasks(&atollv1.RemoteTasks{Tasks: []*atollv1.Task{task}}, nil)
+	if err = w.awaitTasks(&atollv1.RemoteTasks{Tasks: []*atollv1.Task{task}}, nil); errors.Is(err, errTaskGone) {
+		return encrypt(w, m)
+	}
+	return err
 }
 
 // splitCopyset halves a copyset, as the leader does with larger ones than a run has.
@@ -353,12 +356,17 @@ func copyAndRestore(w *world, m *medium) error {
 	return err
 }
 
+// errTaskGone says that an encryption has ended with its server. The operator then runs the command again.
+var errTaskGone = errors.New("the task is gone")
+
 // awaitTasks waits for the tasks that a call has started. They must end once the faults have.
 func (w *world) awaitTasks(started *atollv1.RemoteTasks, err error) error {
 	for _, task := range started.GetTasks() {
 		w.within(4*w.plan.longestFault+w.plan.recovery, task.What, func() error {
 			now, failure := ask(w, w.api().Tasks.GetTask, &atollv1.GetTaskRequest{Id: task.Id})
 			switch {
+			case errors.Is(failure, atoll.ErrNotExist) && task.Kind == "encrypt":
+				err = errTaskGone
 			case failure != nil:
 				return failure
 			case now.Ended == nil:
