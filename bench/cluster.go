@@ -144,9 +144,9 @@ func (c *cluster) uri(export string) string {
 	return "nbd+unix:///" + export + "?socket=" + filepath.Join(c.dir, "nbd.sock")
 }
 
-// open connects to an export.
+// open connects to an export, and uses the write cache as Atoll's own clients do.
 func (c *cluster) open(ctx context.Context, export string) (*nbd.Client, error) {
-	return nbd.Dial(ctx, c.uri(export), nbd.DialOptions{})
+	return nbd.Dial(ctx, c.uri(export), nbd.DialOptions{Cached: true})
 }
 
 // create makes a volume and connects to it.

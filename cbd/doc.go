@@ -28,5 +28,5 @@
 //	atoll.caFile           authorities (PEM) for calls and data; makes HOST:PORT mean https
 //	atoll.certFile         certificate (PEM) to show where data go
 //	atoll.keyFile          its key (PEM), if that is in a file of its own
-//	atoll.writeback        true: a write may return before it is on disk
+//	atoll.writeback        true: a write to a volatile volume may return before it is on disk
 package cbd

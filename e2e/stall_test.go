@@ -182,7 +182,7 @@ func (st stall) clients(t *testing.T) (c *cluster, list []*prober) {
 	first := c.all[0]
 	c.healthy(first, st.servers)
 	first.atoll("fs", "create", "files")
-	for _, mode := range []string{"writeback", "writethrough"} {
+	for _, mode := range []string{"volatile", "writethrough"} {
 		first.create(mode, "64M", "--cache", mode)
 	}
 	for i, s := range c.all[:min(2, st.servers)] {
@@ -194,7 +194,7 @@ func (st stall) clients(t *testing.T) (c *cluster, list []*prober) {
 			return nbd.Address{Network: "unix", Addr: filepath.Join(s.data, "nbd.sock"), Export: name}.String()
 		}
 		for name, step := range map[string]func() error{
-			"writeback":    volumeStep(t, uri("writeback"), int64(i)),
+			"volatile":     volumeStep(t, uri("volatile"), int64(i)),
 			"writethrough": volumeStep(t, uri("writethrough"), int64(i)),
 			"database":     databaseStep(t, addrs[i], fmt.Sprint("n", i)),
 			"mount":        fileStep(dir, fmt.Sprint("f", i), st.takeover),

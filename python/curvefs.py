@@ -31,7 +31,8 @@ Keys of client.conf that are read (all others are ignored):
                            with it, HOST:PORT means https://HOST:PORT
     atoll.certFile         certificate and key of this client, which the server
     atoll.keyFile          may want to see where data go (nbds)
-    atoll.writeback        true: a write may return before it is on disk
+    atoll.writeback        true: a write to a volatile volume may return before
+                           it is on disk
 """
 
 import codecs

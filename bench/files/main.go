@@ -270,7 +270,7 @@ func start(ctx context.Context, atoll, dir string) (list []target, end func() er
 		}
 		<-time.After(100 * time.Millisecond)
 	}
-	for _, args := range [][]string{{"fs", "create", "files"}, {"mount", "files", dir + "/atoll"}, {"volume", "create", "disk", "4G"}} {
+	for _, args := range [][]string{{"fs", "create", "files"}, {"mount", "files", dir + "/atoll"}, {"volume", "create", "disk", "4G", "--cache", "volatile"}} {
 		if err == nil {
 			err = client(args...)
 		}

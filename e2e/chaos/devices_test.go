@@ -61,7 +61,8 @@ func TestDevices(t *testing.T) {
 		d.start(s)
 	}
 	for _, name := range d.volumes {
-		_, err := d.Servers[0].Atoll(t.Context(), "volume", "create", name, "512M", "--replicas", "3")
+		// The plain client's unflushed writes stay in the cache, so that its gateway has to replay them.
+		_, err := d.Servers[0].Atoll(t.Context(), "volume", "create", name, "512M", "--replicas", "3", "--cache", "volatile")
 		must(t, err)
 	}
 	for _, kind := range d.volumes[:2] {

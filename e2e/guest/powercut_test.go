@@ -54,7 +54,7 @@ func (s *atollSite) start() {
 	}
 	s.server.start()
 	if first {
-		s.create("disk", s.size)
+		s.create("disk", s.size, "--cache", "volatile") // Only FLUSH and FUA make its writes durable.
 	}
 }
 

@@ -129,9 +129,9 @@ func (s *server) atoll(args ...string) string {
 }
 
 // create makes a volume.
-func (s *server) create(name string, size int64) {
+func (s *server) create(name string, size int64, flags ...string) {
 	s.t.Helper()
-	s.atoll("volume", "create", name, fmt.Sprintf("%dM", size>>20))
+	s.atoll(append([]string{"volume", "create", name, fmt.Sprintf("%dM", size>>20)}, flags...)...)
 }
 
 // mapped is how many bytes of a volume are not holes.

@@ -36,7 +36,7 @@ func (s *Server) CreateVolumes(ctx context.Context, prefix string, n int, size i
 func (s *Server) Open(ctx context.Context, volume string) (*nbd.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTime)
 	defer cancel()
-	return nbd.Dial(ctx, "nbd+unix:///"+volume+"?socket="+filepath.Join(s.Data, "nbd.sock"), nbd.DialOptions{})
+	return nbd.Dial(ctx, "nbd+unix:///"+volume+"?socket="+filepath.Join(s.Data, "nbd.sock"), nbd.DialOptions{Cached: true})
 }
 
 // Copy fills the volumes concurrently and as fast as it can, and flushes them.
