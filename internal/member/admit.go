@@ -68,7 +68,7 @@ func (s *Membership) admit(ctx context.Context, ca *pki.CA, r *atollv1.JoinReque
 		// The token has admitted no server, so it is made valid again.
 		back := context.WithoutCancel(ctx) // Each call has a deadline of its own.
 		if resp.GetInitialCluster() != "" {
-			err = errors.Join(err, removeMember(back, s.office.store(), strings.TrimPrefix(r.PeerUrl, "https://")))
+			err = errors.Join(err, s.office.removeMember(back, strings.TrimPrefix(r.PeerUrl, "https://")))
 		}
 		return nil, errors.Join(err, s.cat.AddToken(back, rec))
 	}

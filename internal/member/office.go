@@ -86,6 +86,31 @@ func (o *office) store() *kv.Etcd {
 	return o.usualStore()
 }
 
+// withStore runs a call that can be repeated. The server closes a client when it changes to another, so a
+// call that has failed meanwhile is repeated with the new one.
+func (o *office) withStore(ctx context.Context, call func(*kv.Etcd) error) error {
+	for store := o.store(); ; {
+		err := call(store)
+		next := o.store()
+		if err == nil || ctx.Err() != nil || next == store || next == nil {
+			return err
+		}
+		store = next
+	}
+}
+
+func (o *office) listMembers(ctx context.Context) (members []kv.Member, err error) {
+	err = o.withStore(ctx, func(store *kv.Etcd) error {
+		members, err = store.Members(ctx)
+		return err
+	})
+	return members, err
+}
+
+func (o *office) removeMember(ctx context.Context, peer string) error {
+	return o.withStore(ctx, func(store *kv.Etcd) error { return removeMember(ctx, store, peer) })
+}
+
 // usualStore is store without regard to a fallback.
 func (o *office) usualStore() *kv.Etcd {
 	o.mu.Lock()
@@ -303,12 +328,12 @@ func (s *Membership) takeOffice(ctx context.Context, ca *pki.CA) error {
 		etcd, err = s.startEtcd(ctx)
 	}
 	if err == nil {
-		err = s.awaitVote(ctx, store, peer)
+		err = s.awaitVote(ctx, peer)
 	}
 	if err != nil {
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), atoll.RequestTimeout)
 		defer cancel()
-		err = errors.Join(err, removeMember(undo, store, peer))
+		err = errors.Join(err, s.office.removeMember(undo, peer))
 		if etcd != nil {
 			err = errors.Join(err, etcd.Close())
 		}
@@ -327,11 +352,11 @@ func (s *Membership) takeOffice(ctx context.Context, ca *pki.CA) error {
 
 // awaitVote waits until the others have made a full member of the one at peer,
 // which they do when it has caught up: it answers nobody before.
-func (s *Membership) awaitVote(ctx context.Context, store *kv.Etcd, peer string) error {
+func (s *Membership) awaitVote(ctx context.Context, peer string) error {
 	t := time.NewTicker(200 * time.Millisecond)
 	defer t.Stop()
 	for {
-		members, err := store.Members(ctx)
+		members, err := s.office.listMembers(ctx)
 		if err == nil && slices.ContainsFunc(members, func(m kv.Member) bool { return !m.Learner && slices.Contains(m.Peers, peer) }) {
 			return nil
 		}
@@ -530,7 +555,7 @@ func (s *Membership) ListControllers(ctx context.Context, _ *atollv1.ListControl
 	if len(s.cfg.Etcd) > 0 {
 		return nil, api.WithHint(fmt.Errorf("the catalog is in an external etcd: %w", atoll.ErrUnsupported), "list its members with: etcdctl member list")
 	}
-	members, err := s.office.store().Members(ctx)
+	members, err := s.office.listMembers(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -635,7 +660,7 @@ func (s *Membership) RemoveController(ctx context.Context, r *atollv1.RemoveCont
 		if err != nil {
 			return nil, fmt.Errorf("server %s: %w", old.Host, err)
 		}
-	} else if err := removeMember(ctx, s.office.store(), old.Address); err != nil {
+	} else if err := s.office.removeMember(ctx, old.Address); err != nil {
 		return nil, err
 	}
 	s.note(ctx, catalog.Event{Kind: "controller", Text: "server is no longer a controller", Object: cmp.Or(old.Host, old.Address)})
