@@ -23,7 +23,7 @@ import (
 //	6  rules for copies to remotes; disk classes; e-mail addresses as user names;
 //	   buckets, which are file systems of format 3, and access keys
 //	7  split copysets; a minimum of replicas; ranges of abandoned segments in heads;
-//	   exclusive volumes
+//	   exclusive volumes and mounts
 const Level = 7
 
 // LevelFieldExpiry is the level from which hash fields can expire.
@@ -61,7 +61,7 @@ const LevelSplitCopysets = 7
 // servers would ignore.
 const LevelMinReplicas = 7
 
-// LevelExclusive is the level from which a volume can be exclusive, which older servers would ignore.
+// LevelExclusive is the level from which a volume or a mount can be exclusive, which older servers would ignore.
 const LevelExclusive = 7
 
 // LevelAbandonedRanges is the level from which a head can have ranges of abandoned segments, which older

@@ -208,6 +208,9 @@ func (a *App) relay(ctx context.Context, req *atollv1.MountRequest, uncovered *f
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", req.Name, err)
 	}
+	if fuse.IsExclusive(req.Flags) {
+		return nil, fmt.Errorf("mount %s: only a server on this machine can make an exclusive mount: %w", req.Name, atoll.ErrUnsupported)
+	}
 	if fuse.IsPaused(req.Dir) {
 		return nil, api.WithHint(fmt.Errorf("mount on %s: a paused mount is there: %w", req.Dir, atoll.ErrExist), "atoll umount "+req.Dir)
 	}

@@ -12,7 +12,7 @@ import (
 
 // mountCommands are "atoll mount" and "atoll umount".
 func (a *App) mountCommands() []*cobra.Command {
-	var readOnly, force, local, foreground, remount bool
+	var readOnly, force, local, foreground, remount, exclusive bool
 	var flags string
 	mount := &cobra.Command{
 		Use:   "mount [NAME[@VERSION][:/DIRECTORY] DIR]",
@@ -52,6 +52,9 @@ mount(8), /etc/fstab and systemd:
 			if err != nil {
 				return err
 			}
+			if exclusive {
+				flags = strings.TrimPrefix(flags+",exclusive", ",")
+			}
 			req := &atollv1.MountRequest{Name: strings.TrimPrefix(name, "fs/"), Path: path, Dir: dir, ReadOnly: readOnly, Flags: flags, Remount: remount}
 			if foreground {
 				return a.serveMount(cmd.Context(), req)
@@ -62,6 +65,7 @@ mount(8), /etc/fstab and systemd:
 	}
 	mount.Flags().BoolVar(&readOnly, "read-only", false, "attach read-only")
 	mount.Flags().StringVar(&flags, "flags", "", "further mount(8) options: suid, dev, noexec, nosymfollow, noatime, nodiratime, relatime, sync")
+	mount.Flags().BoolVar(&exclusive, "exclusive", false, "keep out other mounts and writers; faster for small files")
 	mount.Flags().BoolVar(&remount, "remount", false, "replace the options of an existing mount")
 	mount.Flags().BoolVar(&local, "client", false, "serve the mount from a separate local process, as for a remote server")
 	mount.Flags().BoolVar(&foreground, "foreground", false, "with --client, serve the mount from this process")

@@ -119,7 +119,7 @@ func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Me
 	switch rec.Kind {
 	case catalog.KindFS:
 		f, err := fs.Open(ctx, vol, fs.Options{
-			Memory: v.files, Log: log, Older: older, ServesFor: i.servesFor,
+			Memory: v.files, Log: log, Older: older, ServesFor: i.servesFor, Stopping: v.stopping,
 			Medium: uint64(rec.ID), Epoch: uint64(i.epoch), Version: i.version, Restored: i.restored,
 			UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), // Otherwise a server that is not root could not write to its own mount.
 			// An older successor would not wait for read leases.

@@ -31,8 +31,9 @@ const ALPN = "atoll-files/1"
 
 // farRequest is the first line.
 type farRequest struct {
-	Name string `json:"name"`
-	Path string `json:"path,omitempty"`
+	Name      string `json:"name"`
+	Path      string `json:"path,omitempty"`
+	Exclusive bool   `json:"exclusive,omitempty"`
 }
 
 // farReply is the second. Code is empty if all is well.
@@ -44,12 +45,13 @@ type farReply struct {
 
 // attachFar mounts what another server has open.
 func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote, paused *fuse.Paused) (*mounted, error) {
-	conn, err := dialFar(ctx, n, farRequest{m.Name, m.Path})
+	r := m.record()
+	q := farRequest{Name: m.Name, Path: m.Path, Exclusive: fuse.IsExclusive(r.Flags)}
+	conn, err := dialFar(ctx, n, q)
 	if err != nil {
 		return nil, fmt.Errorf("mount %s from server %s: %w", m.Name, n.Process.Host, err)
 	}
-	r := m.record()
-	o := fuse.Options{Name: m.Name, ReadOnly: r.ReadOnly || strings.Contains(m.Name, "@"), Flags: r.flags(), Kernel: f.opts.Kernel, Log: f.log}
+	o := fuse.Options{Name: m.Name, ReadOnly: r.ReadOnly || strings.Contains(m.Name, "@"), Flags: r.flags(), Exclusive: q.Exclusive, Kernel: f.opts.Kernel, Log: f.log}
 	var mount *fuse.Mount
 	if paused != nil {
 		stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
@@ -145,7 +147,7 @@ func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
 	if err != nil || jerr != nil {
 		return cmpErr(err, jerr)
 	}
-	return f.serveVisit(ctx, conn, visit, q.Path, fuse.Options{Name: q.Name, Root: root, Log: f.log})
+	return f.serveVisit(ctx, conn, visit, q.Path, fuse.Options{Name: q.Name, Root: root, Exclusive: q.Exclusive, Log: f.log})
 }
 
 // serveVisit answers a kernel elsewhere until it, the file system or this server ends.
@@ -214,7 +216,7 @@ func (d *fileGateway) mount(w http.ResponseWriter, r *http.Request) {
 	if err == nil && isUserMount(r) {
 		visit, o, err = f.openForUser(r, name, path)
 	} else if err == nil {
-		visit, o.Root, err = f.receive(r.Context(), farRequest{name, path})
+		visit, o.Root, err = f.receive(r.Context(), farRequest{Name: name, Path: path})
 	}
 	if err != nil {
 		d.web.Fail(w, r, err)

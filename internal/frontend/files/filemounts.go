@@ -242,7 +242,7 @@ func (f *Mounts) attach(ctx context.Context, m *fileMount, paused *fuse.Paused) 
 	var mount *fuse.Mount
 	if err == nil {
 		o := fuse.Options{Name: m.Name, Root: root, ReadOnly: r.ReadOnly, Flags: r.flags(), Place: f.place(m), Kernel: f.opts.Kernel, Log: f.log}
-		o.Usage = usageOf(stay, nil)
+		o.Usage, o.Exclusive = usageOf(stay, nil), fuse.IsExclusive(r.Flags)
 		if stay.Open == nil { // a version, or a mirror
 			o.ReadOnly = true
 		} else {
@@ -556,6 +556,11 @@ func (f *Mounts) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*atol
 	if r.Remount {
 		return f.remount(r)
 	}
+	if fuse.IsExclusive(r.Flags) {
+		if err := f.env.Catalog.State().RequireLevel(catalog.LevelExclusive, "an exclusive mount", atoll.ErrUnsupported); err != nil {
+			return nil, err
+		}
+	}
 	m := newFileMount(mountRecord{r.Name, strings.Trim(r.Path, "/"), filepath.Clean(r.Dir), r.ReadOnly, r.Flags})
 	if err := f.preparePath(ctx, m); err != nil { // Another call may write the list as soon as m is in it.
 		return nil, err
@@ -605,6 +610,12 @@ func (f *Mounts) remount(r *atollv1.MountRequest) (*atollv1.MountInfo, error) {
 	}
 	old, wanted := m.record(), m.record()
 	wanted.ReadOnly, wanted.Flags = r.ReadOnly, r.Flags
+	switch was, is := fuse.IsExclusive(old.Flags), fuse.IsExclusive(r.Flags); {
+	case is && !was:
+		return nil, api.WithHint(fmt.Errorf("remount %s: only a new mount can be exclusive: %w", r.Dir, atoll.ErrInvalid), "atoll umount "+r.Dir)
+	case was && !is: // The kernel does not list the option, so mount(8) does not repeat it.
+		wanted.Flags += "," + fuse.OptionExclusive
+	}
 	now, err := f.want(m, wanted)
 	if err == nil && m.isPaused() {
 		err = api.WithHint(fmt.Errorf("remount %s: it is paused: %w", r.Dir, atoll.ErrBusy), "retry when its file system is open again")

@@ -25,7 +25,7 @@ func shell(t *testing.T, dir, script string) string {
 
 // A mount, with the lease or without, holds the upper directory of an overlay.
 func TestOverlayUpper(t *testing.T) {
-	f, near := mounted(t)
+	f, near := mountedWithLease(t)
 	if text, _ := os.ReadFile("/proc/filesystems"); !strings.Contains(string(text), "overlay") {
 		tiertest.NotApplicable(t, "the kernel has no overlayfs")
 	}
@@ -48,7 +48,7 @@ func TestChattr(t *testing.T) {
 	if _, err := exec.LookPath("chattr"); err != nil {
 		t.Skip("needs chattr")
 	}
-	f, near := mounted(t)
+	f, near := mountedWithLease(t)
 	other := far(t, f)
 	shell(t, near.Dir(), "mkdir d; echo 1 >i; echo 1 >a; chattr +i i d")
 	shell(t, other.Dir(), "chattr +a a")

@@ -38,7 +38,10 @@ func mode(t *testing.T, path string) uint32 {
 
 // The kernel hears of setuid and setgid bits that a write or an ACL took away.
 func TestDemotedAtOnce(t *testing.T) {
-	_, m := mounted(t)
+	onBothKinds(t, testDemotedAtOnce)
+}
+
+func testDemotedAtOnce(t *testing.T, m *Mount) {
 	no(t, errors.Join(os.Chmod(m.Dir(), 0o777), os.Chmod(filepath.Dir(m.Dir()), 0o755)))
 	file := m.Dir() + "/x"
 	no(t, os.WriteFile(file, make([]byte, 8192), 0o666))
@@ -118,7 +121,10 @@ func TestHandleOfRemoved(t *testing.T) {
 // written, also if others read meanwhile.
 func TestReadAfterAsyncWrite(t *testing.T) {
 	tiertest.Standard(t)
-	_, m := mounted(t)
+	onBothKinds(t, testReadAfterAsyncWrite)
+}
+
+func testReadAfterAsyncWrite(t *testing.T, m *Mount) {
 	const size = 128 << 10
 	file := m.Dir() + "/x"
 	no(t, os.WriteFile(file, make([]byte, size), 0o600))

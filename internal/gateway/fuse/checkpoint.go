@@ -124,7 +124,7 @@ func (j *journal) clear(parked *ticket) {
 	j.tail, j.entries, j.covered = j.header.head.Load(), 0, j.serial
 	state := journalState{Tail: j.tail}
 	if parked.Fallback != nil {
-		state.Ticket = &ticket{Format: parked.Format, Root: parked.Root, Init: parked.Init, Checkpoint: parked.Fallback}
+		state.Ticket = &ticket{Format: parked.Format, Root: parked.Root, Init: parked.Init, DirectMaps: parked.DirectMaps, Checkpoint: parked.Fallback}
 	}
 	j.setState(state)
 	j.header.gap.Store(0)
@@ -155,7 +155,7 @@ func (s *responder) checkpoint(dirty bool) (*ticket, error) {
 	if c.Session == 0 {
 		return nil, nil
 	}
-	return &ticket{Format: ticketFormat, Root: r.root, Lease: !r.asks, Init: s.init, Checkpoint: &c, Version: r.f.ReadOnly()}, nil
+	return &ticket{Format: ticketFormat, Root: r.root, Lease: !r.asks, Init: s.init, DirectMaps: r.directMaps, Checkpoint: &c, Version: r.f.ReadOnly()}, nil
 }
 
 // checkpoint asks the relay's server for a checkpoint.

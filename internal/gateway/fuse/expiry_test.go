@@ -56,7 +56,7 @@ func wantAnswers(t *testing.T, calls map[string]func() bool, want bool) {
 func TestCacheEndsWithLease(t *testing.T) {
 	const lease = 500 * time.Millisecond
 	v := newVolume(t)
-	_, m := mountedWith(t, v, fs.Options{ServesFor: func() time.Duration { return lease }}, Options{})
+	_, m := mountedWith(t, v, fs.Options{ServesFor: func() time.Duration { return lease }}, Options{Exclusive: true})
 	calls := cachedCalls(t, m.Dir())
 	wantAnswers(t, calls, true)
 	no(t, m.Sync(t.Context()))
@@ -76,7 +76,7 @@ func TestChangeOutwaitsUnreachableCache(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, begun := newPrimary(t), time.Now()
-			m := p.mount(false, Options{})
+			m := p.mount(false, Options{sharedLease: true})
 			calls := cachedCalls(t, m.Dir())
 			wantAnswers(t, calls, true)
 			maxDelivery := time.Since(begun) // A busy machine delays the start of the kernel's timeouts.
@@ -99,7 +99,7 @@ func TestChangeOutwaitsUnreachableCache(t *testing.T) {
 func TestReadDuringPauseSeesChange(t *testing.T) {
 	tiertest.Standard(t)
 	p := newPrimary(t)
-	lease, other := p.mount(false, Options{}), p.mount(true, Options{})
+	lease, other := p.mount(false, Options{sharedLease: true}), p.mount(true, Options{})
 	reader, writer := startScript(t, lease.Dir()), startScript(t, other.Dir())
 	reader.says("echo old >data; touch -d @1 data; exec 3<data; cat data", "old")
 	expired := time.After(fs.MaxCacheTime + 100*time.Millisecond)

@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -12,7 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -92,7 +92,10 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	m := newMount(dir, newDevice(e, farMessage), o)
 	m.tune()
 	m.journal = newJournal()
-	m.relay(conn, &ticket{})
+	if o.Exclusive {
+		m.mirror = newMirror(dir)
+	}
+	m.relay(conn, &ticket{Lease: o.Exclusive})
 	asked := make(chan struct{})
 	m.wg.Go(func() {
 		askOnce(dir)
@@ -100,30 +103,29 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	})
 	select {
 	case <-asked:
+	case <-m.lost:
 	case <-time.After(farStall): // the connection is lost, which others find out
 	}
 	m.tune() // INIT has lowered the read-ahead
 	m.resumable.Store(true)
 	m.awaitCheckpoint()
+	if isClosed(m.lost) && m.refusal != nil {
+		return nil, errors.Join(fmt.Errorf("mount %s: %w", cmp.Or(o.meant, dir), m.refusal), m.cut(), m.Abort())
+	}
 	return m, nil
 }
 
 // relay begins to carry the mount's messages. The ticket is empty unless the mount was paused.
 func (m *Mount) relay(conn net.Conn, t *ticket) {
-	r := &relay{m: m, conn: conn, fence: m.fence, lease: t.Lease, stash: -1}
+	r := &relay{m: m, conn: conn, fence: m.fence, lease: t.Lease, files: newOpenFiles(t), stash: -1}
 	r.checkpoints, r.begun, r.ended = make(chan controlMessage, 1), make(chan struct{}), make(chan struct{})
 	if t.Init != nil {
 		close(r.begun)
-	}
-	r.locks.nodes, r.locks.files = map[uint64]bool{}, firstFileNumber()
-	for _, node := range t.Locked {
-		r.locks.nodes[node] = true
 	}
 	if !m.dev.mayAbort() {
 		r.sent.ids, m.hangUp = map[uint64]bool{}, func() { _ = conn.Close() } // answer tells
 	}
 	for _, p := range t.Waiters {
-		r.locks.nodes[binary.NativeEndian.Uint64(p[16:])] = true // if it is for a lock
 		r.sent.add(p)
 		m.journal.asked(p)
 	}
@@ -202,6 +204,7 @@ type relay struct {
 	lease bool
 	trips roundTrips
 	fresh newFiles
+	files *openFiles
 
 	checkpoints chan controlMessage // the server's answers
 	begun       chan struct{}       // closed when the server has got INIT or a ticket
@@ -213,12 +216,6 @@ type relay struct {
 	stopMu   sync.Mutex     // held by stop while it uses the device
 	stash    int            // of the mirror, once stop has returned; else -1
 	ticket   *ticket        // once the server has parked the mount
-
-	locks struct { // files that were locked from here
-		sync.Mutex
-		nodes map[uint64]bool
-		files uint64 // the number of the last file that was opened
-	}
 }
 
 // ask sends a request of the kernel.
@@ -266,8 +263,7 @@ const (
 //
 // A poll asks whether a file can be read or written, which regular ones always can. A
 // program of this process that asks holds what the connection needs to go on. The kernel
-// does not ask again when it hears ENOSYS. Of files that are opened and closed the owner
-// need not know, unless they were locked: then a close gives the locks back.
+// does not ask again when it hears ENOSYS.
 func (r *relay) here(p []byte) bool {
 	if r.fence.stopsRequest(binary.NativeEndian.Uint32(p[4:]), binary.NativeEndian.Uint32(p[32:])) {
 		r.reply(p, unix.EIO, nil)
@@ -280,36 +276,15 @@ func (r *relay) here(p []byte) bool {
 		r.reply(p, errno, body)
 		return true
 	}
-	node := binary.NativeEndian.Uint64(p[16:])
-	r.locks.Lock()
-	defer r.locks.Unlock()
-	switch op := binary.NativeEndian.Uint32(p[4:]); op {
-	case opPoll:
+	if opcode(p) == opPoll {
 		r.reply(p, unix.ENOSYS, nil)
 		return true
-	case opOpen:
-		var out [16]byte // number, flags
-		r.locks.files++
-		binary.NativeEndian.PutUint64(out[:], r.locks.files)
-		binary.NativeEndian.PutUint32(out[8:], gofuse.FOPEN_KEEP_CACHE)
-		r.reply(p, 0, out[:])
-		return true
-	case opRelease, opFlush:
-		if r.locks.nodes[node] {
-			return false
-		}
-		r.reply(p, 0, nil)
-		return true
-	case opSetLock, opWaitLock:
-		r.locks.nodes[node] = true
-	case opForget:
-		delete(r.locks.nodes, node)
-	case opForgetMany:
-		for q := p[requestHeader+8:]; len(q) >= 16; q = q[16:] {
-			delete(r.locks.nodes, binary.NativeEndian.Uint64(q))
-		}
 	}
-	return false
+	answer := r.files.answer(p)
+	if answer != nil {
+		r.m.dev.write(answer, nil)
+	}
+	return answer != nil
 }
 
 // reply answers a request.
@@ -340,7 +315,7 @@ func (r *relay) answer() {
 	r.helpers.Go(func() {
 		for p := range news {
 			if !isClosed(r.ended) {
-				r.m.dev.write(p, nil) // as below
+				r.m.notify(p) // as below
 			}
 			r.news.Done()
 		}
@@ -451,6 +426,12 @@ func (r *relay) control(p []byte) error {
 		r.revoke(c)
 	case c.Kind == kindCheckpoint:
 		r.offer(c)
+	case c.Kind == kindRefused: // Only an exclusive mount, this or another, makes a primary refuse a new one.
+		r.m.refusal = fs.ErrExclusive
+		if r.lease {
+			r.m.refusal = fs.ErrMounted
+		}
+		return r.m.refusal
 	case c.Kind == kindParked:
 		r.ticket = c.Ticket
 		return io.EOF

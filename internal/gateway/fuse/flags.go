@@ -28,14 +28,23 @@ var clearFlags = map[string]uintptr{
 	"suid": unix.MS_NOSUID, "allow_suid": unix.MS_NOSUID, "dev": unix.MS_NODEV, "allow_dev": unix.MS_NODEV,
 }
 
+// OptionExclusive is the option that sets Options.Exclusive.
+const OptionExclusive = "exclusive"
+
+// IsExclusive reports whether options of mount(8) ask for an exclusive mount.
+func IsExclusive(words string) bool {
+	return slices.Contains(strings.Split(words, ","), OptionExclusive)
+}
+
 // ParseFlags turns options of mount(8), separated by commas, into flags of mount(2). These
 // include nosuid and nodev unless an option clears them, which only root may ask for. Of
 // options that contradict each other the last counts.
 func ParseFlags(words string) (uintptr, error) {
 	all := uintptr(defaultFlags)
 	for word := range strings.SplitSeq(words, ",") {
-		if word != "" && setFlags[word]|clearFlags[word] == 0 {
+		if word != "" && word != OptionExclusive && setFlags[word]|clearFlags[word] == 0 {
 			known := slices.AppendSeq(slices.Collect(maps.Keys(setFlags)), maps.Keys(clearFlags))
+			known = append(known, OptionExclusive)
 			slices.Sort(known)
 			return defaultFlags, fmt.Errorf("option %q is not known; want %s: %w", word, strings.Join(known, ", "), atoll.ErrInvalid)
 		}

@@ -27,7 +27,7 @@ import (
 // A holder is started with these descriptors. It sends all but the first two.
 const (
 	holderListener = 3 + iota
-	holderMarker   // For a standby, this is a pipe that closes when the server exits.
+	holderMarker   // For a standby, this is the socket of the server's noticeProxy.
 	holderDevice
 	holderLocks
 	holderState   // This file contains a heldState in JSON.
@@ -54,8 +54,7 @@ type heldState struct {
 // socket's path. After an error, Cut it.
 func (p *Paused) Hold(holder *exec.Cmd, socket string) error {
 	if j := p.journal; j != nil {
-		j.standby.stop()
-		j.standby = nil
+		j.stopStandby()
 	}
 	err := p.startHolder(holder, socket)
 	if err == nil {
@@ -156,17 +155,20 @@ func RunHolder(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(time.Until(s.Until), fs.MaxPause))
 	defer cancel()
-	defer unix.Close(holderDevice) // The device closes before the locks, whose files may be the mount's last users.
 	for ctx.Err() == nil {
 		polled := []unix.PollFd{{Fd: holderListener, Events: unix.POLLIN}, {Fd: holderDevice}}
 		if _, err := unix.Poll(polled, 100); err != nil && err != unix.EINTR {
-			return err
-		}
-		if polled[1].Revents != 0 || polled[0].Revents != 0 && handOver() {
 			break
 		}
+		if polled[1].Revents != 0 {
+			break
+		}
+		if polled[0].Revents != 0 && handOver() {
+			return nil
+		}
 	}
-	return nil
+	_ = cutDevice(holderDevice, s.Minor) // A notice may keep the connection open, but only in a holder that may do this.
+	return unix.Close(holderDevice)      // The device closes before the locks, whose files may be the mount's last users.
 }
 
 // handOver sends the mount to the process that has connected, if it runs as the same user.
@@ -177,8 +179,9 @@ func handOver() bool {
 	}
 	if peer, err := unix.GetsockoptUcred(conn, unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil && int(peer.Uid) == os.Geteuid() &&
 		unix.Sendmsg(conn, []byte{1}, unix.UnixRights(holderDevice, holderLocks, holderState, holderJournal), nil, unix.MSG_NOSIGNAL) == nil {
-		_ = unix.Close(holderMarker) // The server binds its own marker.
-		return true                  // conn closes when this process exits, which the server waits for.
+		// The server waits for conn to close, and binds its own marker. A notice may keep this process from exiting.
+		closeAll([]int{holderMarker, holderListener, holderDevice, holderLocks, conn})
+		return true
 	}
 	_ = unix.Close(conn)
 	return false
@@ -206,7 +209,7 @@ func TakeHeld(k Kernel, socket, dir string) (*Paused, error) {
 		closeAll(fds)
 		return nil, fmt.Errorf("the holder of the mount on %s has sent %d descriptors (%v): %w", dir, len(fds), err, atoll.ErrUnavailable)
 	}
-	_, _ = io.Copy(io.Discard, conn) // Wait for the holder to exit, or it would keep the mount alive if we crashed.
+	_, _ = io.Copy(io.Discard, conn) // The holder must close the device, or it would keep the mount alive if we crashed.
 	state := os.NewFile(uintptr(fds[2]), "state")
 	defer state.Close()
 	return inherit(dir, endpoint{fd: fds[0]}, fds[1], state, fds[3])

@@ -27,7 +27,9 @@ var errReplaced = errors.New("the reader was replaced")
 // usuallyQuick reports whether a request normally needs only memory.
 func usuallyQuick(p []byte) bool {
 	switch opcode(p) {
-	case opLookup, opGetAttr, opSetAttr, opGetXattr, opWrite, opCreate, opMkdir, opSymlink, opLink, opUnlink, opRmdir, opRename:
+	case opWrite: // A direct one may wait for the result of a notice.
+		return len(p) >= writeHeaders && len(p) <= maxInline && fileNumber(p)&directFile == 0
+	case opLookup, opGetAttr, opSetAttr, opGetXattr, opOpen, opCreate, opMkdir, opSymlink, opLink, opUnlink, opRmdir, opRename:
 		return len(p) <= maxInline
 	}
 	return false

@@ -99,8 +99,9 @@ type journal struct {
 	fd      int
 	mem     []byte
 	header  *journalHeader
-	due     chan struct{} // due signals that a checkpoint is needed early.
-	standby *standby      // standby is nil if no holder stands by.
+	due     chan struct{}               // due signals that a checkpoint is needed early.
+	standby *standby                    // standby is nil if no holder stands by.
+	proxy   atomic.Pointer[noticeProxy] // proxy is the standby's, if that is to write notices.
 
 	mu        sync.Mutex
 	open      map[uint64]openRequest
@@ -169,7 +170,7 @@ func (j *journal) close(keep bool) {
 	if j == nil {
 		return
 	}
-	j.standby.stop()
+	j.stopStandby()
 	if !keep {
 		j.free(statesAt, journalBytes)
 	}
@@ -355,12 +356,13 @@ func (j *journal) answered(r openRequest, answer []byte) {
 			j.count(node)
 		}
 	}
-	if r.lock != nil && errno == 0 {
+	if r.lock != nil && (errno == 0 || asUnlock(r.lock, errno)) {
 		if r.entry = j.reserve(len(r.lock)); r.entry == nil {
 			j.miss()
 			return
 		}
 		copy(r.entry.request(), r.lock)
+		errno = 0
 	}
 	if r.entry == nil {
 		return

@@ -47,16 +47,30 @@ func (r *raw) GetLk(cancel <-chan struct{}, in *gofuse.LkIn, out *gofuse.LkOut) 
 
 // SetLk answers SETLK.
 func (r *raw) SetLk(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
-	r = r.of(&in.NodeId)
-	defer r.done()
-	return lockStatus(r.c.Lock(r.waits, r.node(in.NodeId), lockOf(in), nil), cancel)
+	return r.setLock(cancel, in, nil)
 }
 
 // SetLkw answers SETLKW. It waits for as long as the program does.
 func (r *raw) SetLkw(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
-	r = r.of(&in.NodeId)
+	return r.setLock(cancel, in, cancel)
+}
+
+// setLock changes a lock, and keeps the file's mappings coherent (pages.go). It can be repeated from any step.
+func (r *raw) setLock(cancel <-chan struct{}, in *gofuse.LkIn, wait <-chan struct{}) gofuse.Status {
+	node := in.NodeId // The request stays as it is, since it may be postponed.
+	r = r.of(&node)
 	defer r.done()
-	return lockStatus(r.c.Lock(r.waits, r.node(in.NodeId), lockOf(in), cancel), cancel)
+	ino, l := r.node(node), lockOf(in)
+	if r.pages.active() && r.c.MustPublish(ino, l) {
+		if st := r.pages.publish(ino); !st.Ok() {
+			return st
+		}
+	}
+	st := lockStatus(r.c.Lock(r.waits, ino, l, wait), cancel)
+	if st.Ok() && l.Kind != fs.Unlock && r.pages.active() {
+		return r.pages.refresh(ino)
+	}
+	return st
 }
 
 // postponed is the status of a request whose wait a pause has ended. The kernel never sees it.
@@ -70,9 +84,10 @@ func lockStatus(err error, cancel <-chan struct{}) gofuse.Status {
 }
 
 // unlock gives back what a program has locked in a file that it closes.
-func (r *raw) unlock(node, owner uint64) gofuse.Status {
+func (r *raw) unlock(node, owner, file uint64) gofuse.Status {
 	r = r.of(&node)
 	defer r.done()
+	defer r.c.NoteClose(r.node(node), file)
 	return status(r.c.Lock(r.ctx(), r.node(node), fs.Lock{Owner: owner, To: math.MaxInt64}, nil))
 }
 
@@ -139,7 +154,7 @@ func (m *mirror) lock(k mirrored, l fs.Lock) error {
 	}
 	if !there {
 		var err error
-		if fd, err = m.file(k.Ino); err != nil {
+		if fd, err = m.file(k.Ino, k.Flock); err != nil {
 			return err
 		}
 		m.files[k] = fd
@@ -174,7 +189,7 @@ func setLock(fd int, l fs.Lock) error {
 }
 
 // file opens an inode by its number: it may have lost its name.
-func (m *mirror) file(ino uint64) (int, error) {
+func (m *mirror) file(ino uint64, flock bool) (int, error) {
 	const kernelHandle = 0x81 // FILEID_INO64_GEN: number and generation
 	var h [12]byte
 	binary.NativeEndian.PutUint32(h[0:], uint32(ino>>32))
@@ -184,7 +199,11 @@ func (m *mirror) file(ino uint64) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	fd, err := unix.OpenByHandleAt(at, unix.NewFileHandle(kernelHandle, h[:]), unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK)
+	access := unix.O_RDWR
+	if flock { // A program that is open for writing cannot be run.
+		access = unix.O_RDONLY
+	}
+	fd, err := unix.OpenByHandleAt(at, unix.NewFileHandle(kernelHandle, h[:]), access|unix.O_CLOEXEC|unix.O_NONBLOCK)
 	if errors.Is(err, unix.EISDIR) || errors.Is(err, unix.EROFS) {
 		fd, err = unix.OpenByHandleAt(at, unix.NewFileHandle(kernelHandle, h[:]), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK)
 	}

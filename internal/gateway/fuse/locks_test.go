@@ -20,7 +20,7 @@ func opened(t *testing.T, path string) int {
 
 // Locks keep out programs on other machines, in both directions, and end with their files.
 func TestLocks(t *testing.T) {
-	f, near := mounted(t)
+	f, near := mountedWithLease(t)
 	one, two := far(t, f), far(t, f)
 	dirs := []string{near.Dir(), one.Dir(), two.Dir()}
 	no(t, os.WriteFile(near.Dir()+"/x", []byte("text"), 0o644))
@@ -87,7 +87,7 @@ func TestLocks(t *testing.T) {
 
 // A holder that asks about its own range does not pass the lock to a waiter on the mount with the lease.
 func TestGetLockKeepsLock(t *testing.T) {
-	f, near := mounted(t)
+	f, near := mountedWithLease(t)
 	holder, waiter := opened(t, far(t, f).Dir()+"/x"), opened(t, near.Dir()+"/x")
 	fcntl := func(fd, cmd int, kind int16) error {
 		return unix.FcntlFlock(uintptr(fd), cmd, &unix.Flock_t{Type: kind, Len: 10})

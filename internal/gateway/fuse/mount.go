@@ -31,6 +31,8 @@ type Options struct {
 	Root uint64
 	// ReadOnly is for versions and for who wants it so.
 	ReadOnly bool
+	// Exclusive gives a new mount the cache lease, and keeps other mounts and writers out. Relay and Serve must agree on it.
+	Exclusive bool
 	// Flags are more of mount(2), as ParseFlags returns them.
 	Flags uintptr
 	// AllowOther lets users other than the one who mounts in (always for root).
@@ -60,6 +62,8 @@ type Options struct {
 	far   bool   // the kernel is another machine's
 	meant string // the directory that Replace moves it to
 	fence *fence // of Replace
+
+	sharedLease bool // Tests make a mount as release 0.3.0 did: the first at the primary has the lease.
 }
 
 func (o *Options) defaults(dir string) {
@@ -97,10 +101,12 @@ type Mount struct {
 	checkpointed    chan struct{} // closed after the first try
 	stopCheckpoints func()
 
+	refusal error // refusal is why the primary has not admitted a relay. It is set before lost is closed.
+
 	pauseOnce sync.Once
 	resumable atomic.Bool // it is set up, and nothing has gone wrong
 	giveUp    func()      // ends the requests that run, or the connection to the server
-	breakOff  func()      // makes a pause a crash; nil with the lease, or if the primary is here
+	breakOff  func()      // makes a pause a crash; nil with the lease
 
 	mu     sync.Mutex // held while the device is released
 	paused *Paused    // until Pause has returned it
@@ -124,19 +130,24 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 	m := newMount(dir, newDevice(e, maxMessage), o)
 	m.mirror = newMirror(dir)
 	m.tune()
-	s, _ := newResponder(f, o, m.link(), nil) // only a ticket can be refused
-	if s.raw.asks {
-		m.mirror = nil
+	s, err := newResponder(f, o, m.link(), nil)
+	var answer []byte
+	if err == nil {
+		answer, err = s.negotiate(m.dev.next(make([]byte, maxMessage)))
+		if err != nil {
+			s.end()
+		}
 	}
-	answer, err := s.negotiate(m.dev.next(make([]byte, maxMessage)))
 	if err != nil {
-		s.end()
 		close(m.released)
 		return nil, errors.Join(fmt.Errorf("mount %s: %w", dir, err), e.close(), e.unmount(dir, unix.MNT_DETACH))
 	}
+	if s.raw.asks {
+		m.mirror = nil
+	}
 	m.dev.write(answer, nil)
 	m.journal = newJournal()
-	m.serve(s, nil)
+	m.serve(s, &ticket{Lease: !s.raw.asks})
 	askOnce(dir)
 	m.tune() // INIT has lowered the read-ahead
 	if m.mirror != nil {
@@ -155,8 +166,8 @@ func (m *Mount) link() link {
 	mirror := cmp.Or(m.mirror, newMirror(m.dir))
 	return link{
 		reply:  m.answer,
-		notify: func(message []byte) unix.Errno { return m.dev.write(message, nil) },
-		revoke: func(_ context.Context, message []byte) unix.Errno { return m.dev.write(message, nil) },
+		notify: m.notify,
+		revoke: func(_ context.Context, message []byte) unix.Errno { return m.notify(message) },
 		lock:   mirror.lockFor,
 		pause:  m.pause,
 		fail: func() {
@@ -167,16 +178,30 @@ func (m *Mount) link() link {
 }
 
 // serve has a responder answer some requests of before a pause, and all that come.
-func (m *Mount) serve(s *responder, waiters [][]byte) {
+func (m *Mount) serve(s *responder, from *ticket) {
 	m.raw, m.relock = s.raw, s.raw.c.Relock
 	m.mu.Lock()
 	m.giveUp = s.cancel
+	if s.raw.asks && canResend(s.init) {
+		m.breakOff = func() {
+			s.raw.server.abandon()
+			s.cancel()
+		}
+	}
 	m.mu.Unlock()
+	if !canResend(s.init) {
+		s.raw.c.EndsWithPrimary()
+	}
+	files := newOpenFiles(from)
 	handle := func(p []byte) {
+		if answer := files.answer(p); answer != nil {
+			m.dev.write(answer, nil)
+			return
+		}
 		m.journal.asked(p)
 		s.handle(p)
 	}
-	for _, p := range waiters {
+	for _, p := range from.Waiters {
 		m.dev.readers.Go(func() { handle(p) })
 	}
 	s.acceptLeases()
@@ -206,8 +231,8 @@ func (m *Mount) serve(s *responder, waiters [][]byte) {
 		s.cancel()
 		m.dev.stop()
 		m.stopCheckpoints()
-		if err != nil && locks >= 0 && s.raw.primaryReplaced() {
-			t, err = m.fallBackOnJournal(s)
+		if err != nil && locks >= 0 && s.raw.c.Recoverable() {
+			t, err = m.fallBackOnJournal(s, err)
 		}
 		if err != nil {
 			m.log.Warn("mount not paused; its open files will return errors", "err", err)
@@ -244,7 +269,7 @@ func (m *Mount) release(t *ticket, locks int) {
 		}
 		m.paused = p
 	} else {
-		p.close(false)
+		p.Cut()
 	}
 }
 
@@ -260,7 +285,7 @@ func mountOptions(o Options, asks bool) *gofuse.MountOptions {
 		EnableSymlinkCaching: true,
 		EnableAcl:            true,
 		ExtraCapabilities: gofuse.CAP_HANDLE_KILLPRIV_V2 | gofuse.CAP_DONT_MASK | gofuse.CAP_ASYNC_DIO |
-			gofuse.CAP_NO_OPENDIR_SUPPORT | gofuse.CAP_EXPORT_SUPPORT | gofuse.CAP_SETXATTR_EXT,
+			gofuse.CAP_NO_OPENDIR_SUPPORT | gofuse.CAP_EXPORT_SUPPORT | gofuse.CAP_SETXATTR_EXT | gofuse.CAP_DIRECT_IO_ALLOW_MMAP,
 		Logger: log.New(io.Discard, "", 0),
 	}
 	if asks {
@@ -630,6 +655,9 @@ type raw struct {
 	life    context.Context // of the mount
 	waits   context.Context // of requests for locks; a pause ends it
 	files   atomic.Uint64   // the number of the last file that was opened
+
+	pages      *pageCache // pages is nil with the lease, and where nothing can change.
+	directMaps bool       // The kernel can map files that bypass its cache.
 
 	maxLocks int // of the present and of each open version; 0 for no bound
 

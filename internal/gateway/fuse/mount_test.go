@@ -26,6 +26,22 @@ func mounted(t testing.TB) (*fs.FS, *Mount) {
 	return mountedWith(t, newVolume(t), fs.Options{ReadLeases: always}, Options{Name: "files"})
 }
 
+// mountedWithLease is mounted for a mount that release 0.3.0 has made, with the cache lease beside other clients.
+func mountedWithLease(t testing.TB) (*fs.FS, *Mount) {
+	t.Helper()
+	return mountedWith(t, newVolume(t), fs.Options{ReadLeases: always}, Options{Name: "files", sharedLease: true})
+}
+
+// onBothKinds runs a test on a default mount and on an exclusive one.
+func onBothKinds(t *testing.T, test func(*testing.T, *Mount)) {
+	for name, o := range map[string]Options{"default": {}, "exclusive": {Exclusive: true}} {
+		t.Run(name, func(t *testing.T) {
+			_, m := mountedWith(t, newVolume(t), fs.Options{ReadLeases: always}, o)
+			test(t, m)
+		})
+	}
+}
+
 // newVolume returns one for a mount, which ends with the test.
 func newVolume(t testing.TB) *fstest.Volume {
 	t.Helper()
@@ -53,7 +69,10 @@ func mountedWith(t testing.TB, v *fstest.Volume, files fs.Options, o Options) (*
 
 func TestPosix(t *testing.T) {
 	tiertest.Standard(t)
-	_, m := mounted(t)
+	onBothKinds(t, testPosix)
+}
+
+func testPosix(t *testing.T, m *Mount) {
 	for name, fn := range posixtest.All {
 		if name == "FcntlFlockLocksFile" {
 			continue // wants a process to be in its own way; its authors skip it too

@@ -59,6 +59,7 @@ func (r *raw) notify(ch fs.Change) {
 		}
 		return
 	}
+	r.pages.changed(ch.Ino)
 	// A kernel that asks each time hears only of names whose files it is to let go of, and of
 	// changes that the time of a file hides. More would do harm: it does not believe an answer
 	// that a notice has overtaken, and goes on with what it had.

@@ -1,8 +1,6 @@
 package fuse
 
 import (
-	"os"
-	"slices"
 	"syscall"
 	"time"
 
@@ -189,24 +187,55 @@ func (r *raw) Symlink(_ <-chan struct{}, h *gofuse.InHeader, target, name string
 
 // Create answers CREATE. There are no handles: see Open.
 func (r *raw) Create(_ <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
-	out.OpenFlags, out.Fh = r.opened()
-	begun := r.leaseClock()
-	st := r.make(&in.InHeader, name, fs.Make{Mode: in.Mode&0o7777 | syscall.S_IFREG, Umask: in.Umask}, &out.EntryOut)
-	if st.Ok() && r.relayed && !begun.IsZero() { // The relay keeps this lease; see newfiles.go.
-		out.SetAttrTimeout(r.c.LeaseCreated(&fs.Attr{Ino: out.NodeId, Mode: out.Mode}, begun))
+	out.OpenFlags, out.Fh = r.opened(0, in.Flags)
+	for range maxCreateTries {
+		begun := r.leaseClock()
+		st := r.make(&in.InHeader, name, fs.Make{Mode: in.Mode&0o7777 | syscall.S_IFREG, Umask: in.Umask}, &out.EntryOut)
+		if st.Ok() && r.relayed && !begun.IsZero() { // The relay keeps this lease; see newfiles.go.
+			out.SetAttrTimeout(r.c.LeaseCreated(&fs.Attr{Ino: out.NodeId, Mode: out.Mode}, begun))
+		}
+		if st != gofuse.Status(syscall.EEXIST) || in.Flags&syscall.O_EXCL != 0 {
+			return st
+		}
+		st = r.openExisting(in, name, out)
+		if st == gofuse.EACCES {
+			break
+		}
+		if st != gofuse.ENOENT {
+			return st
+		}
 	}
-	if st == gofuse.Status(syscall.EEXIST) && in.Flags&syscall.O_EXCL == 0 {
-		// Another mount was quicker. This has the kernel look again, and check the rights.
-		return gofuse.Status(syscall.ESTALE)
+	return gofuse.Status(syscall.ESTALE) // The kernel looks again, but only once, and checks the rights.
+}
+
+// maxCreateTries bounds how often CREATE finds that other clients have made its file and removed it again.
+const maxCreateTries = 100
+
+// openExisting answers a CREATE whose file another client has made first.
+func (r *raw) openExisting(in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
+	if !r.asks || r.c.Recovering() { // Only the kernel's own lookup is ordered against its notices.
+		return gofuse.EACCES
 	}
-	return st
+	var want uint32
+	access, truncate := in.Flags&syscall.O_ACCMODE, in.Flags&syscall.O_TRUNC != 0
+	if access != syscall.O_WRONLY {
+		want |= fs.MayRead
+	}
+	if access != syscall.O_RDONLY || truncate {
+		want |= fs.MayWrite
+	}
+	a, err := r.once(&in.InHeader).OpenExisting(r.ctx(), r.node(in.NodeId), name, fs.User{UID: in.Uid, GID: in.Gid}, want, truncate)
+	if err == nil {
+		r.entry(&a, &out.EntryOut)
+	}
+	return status(err)
 }
 
 // Tmpfile answers TMPFILE.
 func (r *raw) Tmpfile(_ <-chan struct{}, in *gofuse.CreateIn, out *gofuse.CreateOut) gofuse.Status {
 	r = r.of(&in.NodeId)
 	defer r.done()
-	out.OpenFlags, out.Fh = r.opened()
+	out.OpenFlags, out.Fh = r.opened(0, 0)
 	a, err := r.once(&in.InHeader).Temp(r.node(in.NodeId), fs.Make{Mode: in.Mode & 0o7777, Umask: in.Umask, UID: in.Uid, GID: in.Gid})
 	if err != nil {
 		return status(err)
@@ -281,7 +310,10 @@ const ownerFile = 1 << 63
 
 // opened returns the flags of an open file, and a number if its end matters: to locks. All
 // else a close leaves as it is.
-func (r *raw) opened() (flags uint32, file uint64) {
+func (r *raw) opened(node uint64, how uint32) (flags uint32, file uint64) {
+	if r.bypassesCache(node, how) {
+		return gofuse.FOPEN_KEEP_CACHE | gofuse.FOPEN_DIRECT_IO, ownerFile | directFile | r.files.Add(1)
+	}
 	if r.asks {
 		return gofuse.FOPEN_KEEP_CACHE, ownerFile | r.files.Add(1)
 	}
@@ -291,9 +323,9 @@ func (r *raw) opened() (flags uint32, file uint64) {
 // Open has the kernel open files by itself from now on: an inode without a name is
 // kept until the kernel forgets it, which is after the last close. One without the lease is to
 // tell of that, for it ends locks.
-func (r *raw) Open(_ <-chan struct{}, _ *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
+func (r *raw) Open(_ <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	if r.asks {
-		out.OpenFlags, out.Fh = r.opened()
+		out.OpenFlags, out.Fh = r.opened(in.NodeId, in.Flags)
 		return gofuse.OK
 	}
 	return gofuse.ENOSYS
@@ -308,7 +340,7 @@ func (r *raw) OpenDir(<-chan struct{}, *gofuse.OpenIn, *gofuse.OpenOut) gofuse.S
 // back the program's locks of bytes.
 func (r *raw) Flush(_ <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
 	if r.asks {
-		return r.unlock(in.NodeId, in.LockOwner)
+		return r.unlock(in.NodeId, in.LockOwner, in.Fh)
 	}
 	return gofuse.ENOSYS
 }
@@ -317,6 +349,9 @@ func (r *raw) Flush(_ <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
 func (r *raw) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
 	r = r.of(&in.NodeId)
 	defer r.done()
+	if in.Fh&directFile == 0 || in.ReadFlags&gofuse.READ_LOCKOWNER == 0 { // Only direct reads name an owner.
+		r.pages.cached(in.NodeId)
+	}
 	read := r.c.Read
 	if in.Flags&syscall.O_NOATIME != 0 {
 		read = r.c.Peek
@@ -332,6 +367,22 @@ func (r *raw) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.Rea
 func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
 	r = r.of(&in.NodeId)
 	defer r.done()
+	if !writesDirectly(in) {
+		r.pages.cached(in.NodeId)
+		return r.write(in, data)
+	}
+	// The kernel leaves the file's capabilities, and the pages that are read during the write.
+	if err := r.c.DropCapabilities(r.ctx(), r.node(in.NodeId)); err != nil {
+		return 0, status(err)
+	}
+	n, st := r.write(in, data)
+	if st.Ok() && r.pages.active() {
+		_ = r.pages.dropFrom(in.NodeId, int64(in.Offset)) // After an error, the file's new time makes the kernel drop them.
+	}
+	return n, st
+}
+
+func (r *raw) write(in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
 	if appends(in) && (r.asks || r.c.Shared()) {
 		return r.append(in, data)
 	}
@@ -360,49 +411,10 @@ func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint
 // refused has the kernel drop what it has of a write beyond the n bytes that were taken: it may
 // have put all into its cache before it asked.
 func (r *raw) refused(in *gofuse.WriteIn, n int) {
-	if r.primaryReplaced() { // The successor applies the write, or the mount ends.
+	if r.f.Ended() { // The successor applies the write, or the mount ends.
 		return
 	}
 	r.hint(fs.Change{Ino: in.NodeId | r.base, Data: true, Off: int64(in.Offset) + int64(n), Len: int64(in.Size) - int64(n)})
-}
-
-// appends reports whether a write is meant for the end of its file.
-func appends(in *gofuse.WriteIn) bool {
-	return in.Flags&(syscall.O_APPEND|syscall.O_DIRECT) == syscall.O_APPEND && in.WriteFlags&gofuse.WRITE_CACHE == 0
-}
-
-// append writes at the end of a file, which others may have moved from where the kernel takes it
-// to be.
-func (r *raw) append(in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
-	p := data[0]
-	if len(data) > 1 {
-		p = slices.Concat(data...)
-	}
-	ino, off, page := r.node(in.NodeId), int64(in.Offset), int64(os.Getpagesize())
-	if a, err := r.c.Attr(ino); !r.asks && err == nil && a.Size != off { // the journal has the wrong offset
-		if err := r.c.Exclude(ino); err != nil {
-			return 0, status(err)
-		}
-	}
-	at := int64(fs.Append)
-	if head := off % page; head > 0 && head+int64(len(p)) == page { // the kernel parts writes there
-		at = fs.AppendPart
-	}
-	n, err := r.once(&in.InHeader).WriteSome(r.ctx(), ino, p, at, in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0)
-	if err != nil {
-		r.refused(in, n)
-	}
-	if n == 0 {
-		return 0, status(err)
-	}
-	switch a, err := r.c.Attr(ino); {
-	case err == nil && a.Size == off+int64(n):
-	case r.asks: // its journal has the bytes in the wrong place
-		return uint32(n), status(r.c.Exclude(ino))
-	default: // and so has its cache
-		r.hint(fs.Change{Ino: ino, Data: true, Off: min(off, a.Size)})
-	}
-	return uint32(n), gofuse.OK
 }
 
 // Fsync answers FSYNC.

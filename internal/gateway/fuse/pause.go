@@ -36,16 +36,17 @@ const ticketFormat = 1
 
 // ticket is what the next responder needs besides the session in the file system.
 type ticket struct {
-	Format   int            `json:"format"`
-	Session  uint64         `json:"session"`
-	Root     uint64         `json:"root"`
-	Lease    bool           `json:"lease,omitempty"`
-	Init     []byte         `json:"init"`
-	Locked   []uint64       `json:"locked,omitempty"`  // Closing these nodes releases locks.
-	Waiters  [][]byte       `json:"waiters,omitempty"` // Waiters are the postponed requests.
-	Versions []savedSlot    `json:"versions,omitempty"`
-	Fallback *fs.Checkpoint `json:"fallback,omitempty"` // Fallback serves a primary that does not have the session.
-	Uncached bool           `json:"uncached,omitempty"` // The kernel's read leases have expired.
+	Format     int            `json:"format"`
+	Session    uint64         `json:"session"`
+	Root       uint64         `json:"root"`
+	Lease      bool           `json:"lease,omitempty"`
+	Init       []byte         `json:"init"`
+	Locked     []uint64       `json:"locked,omitempty"`  // Closing these nodes releases locks.
+	Waiters    [][]byte       `json:"waiters,omitempty"` // Waiters are the postponed requests.
+	Versions   []savedSlot    `json:"versions,omitempty"`
+	Fallback   *fs.Checkpoint `json:"fallback,omitempty"`   // Fallback serves a primary that does not have the session.
+	Uncached   bool           `json:"uncached,omitempty"`   // The kernel's read leases have expired.
+	DirectMaps bool           `json:"directMaps,omitempty"` // The kernel can map files that bypass its cache.
 
 	// The ticket of a journal has these in the place of Session, Locked, Waiters and Versions.
 	Checkpoint *fs.Checkpoint `json:"checkpoint,omitempty"`
@@ -102,8 +103,12 @@ func (m *Mount) pause() {
 		if m.endsWithin(pauseWait) {
 			return
 		}
-		if m.breakOff != nil {
-			if m.breakOff(); m.endsWithin(breakOffWait) {
+		m.mu.Lock()
+		breakOff := m.breakOff
+		m.mu.Unlock()
+		if breakOff != nil {
+			breakOff()
+			if m.endsWithin(breakOffWait) {
 				return
 			}
 		}
@@ -276,7 +281,7 @@ func (p *Paused) Resume(f *fs.FS, o Options) (*Mount, error) {
 		close(m.released) // A concurrent Close may be waiting for the mount to pause.
 		return nil, p.failed(err)
 	}
-	m.serve(s, p.ticket.Waiters)
+	m.serve(s, p.ticket)
 	m.awaitCheckpoint()
 	return m, nil
 }

@@ -28,6 +28,8 @@ type primary struct {
 	f      *fs.FS
 	epoch  uint64
 	served sync.WaitGroup
+
+	stopping chan struct{} // The next opening gets this as fs.Options.Stopping.
 }
 
 func newPrimary(t testing.TB) *primary {
@@ -43,7 +45,7 @@ func newPrimary(t testing.TB) *primary {
 func (p *primary) open() {
 	var err error
 	p.epoch++
-	p.f, err = fs.Open(p.t.Context(), p.v.Volume, fs.Options{Medium: 1, Epoch: p.epoch, ReadLeases: always})
+	p.f, err = fs.Open(p.t.Context(), p.v.Volume, fs.Options{Medium: 1, Epoch: p.epoch, ReadLeases: always, Stopping: p.stopping})
 	no(p.t, err)
 }
 
@@ -166,7 +168,7 @@ func (s *script) says(line, want string) {
 func TestResume(t *testing.T) {
 	tiertest.Standard(t)
 	p := newPrimary(t)
-	mounts := []*moving{p.mount(false, Options{}), p.mount(false, Options{}), p.mount(true, Options{}), p.mount(true, Options{RemoteUser: &RemoteUser{}})}
+	mounts := []*moving{p.mount(false, Options{sharedLease: true}), p.mount(false, Options{}), p.mount(true, Options{}), p.mount(true, Options{RemoteUser: &RemoteUser{}})}
 	var shells []*script
 	for i, m := range mounts {
 		shells = append(shells, startScript(t, m.Dir()))
@@ -197,7 +199,7 @@ func TestResume(t *testing.T) {
 func TestResumeDropsCaches(t *testing.T) {
 	for _, remote := range []bool{false, true} {
 		p := newPrimary(t)
-		lease, other := p.mount(false, Options{}), p.mount(true, Options{})
+		lease, other := p.mount(false, Options{sharedLease: true}), p.mount(true, Options{})
 		reader, writer := startScript(t, lease.Dir()), startScript(t, other.Dir())
 		const look = "cat data; ls; test -e new; echo $?; test -e old; echo $?"
 		reader.says("echo 1 >data; touch old lock; "+look, "1 data lock old 1 0")
@@ -256,7 +258,7 @@ func TestResumeInVersion(t *testing.T) {
 // After a crash of the primary a paused mount with the lease is refused, and its programs get errors.
 func TestResumeAfterCrash(t *testing.T) {
 	p := newPrimary(t)
-	m := p.mount(false, Options{})
+	m := p.mount(false, Options{sharedLease: true})
 	s := startScript(t, m.Dir())
 	s.says("exec 3>file; echo kept >&3", "")
 	m.pause()
@@ -281,7 +283,7 @@ func TestResumeAfterCrash(t *testing.T) {
 func TestSilentRelayLosesLease(t *testing.T) {
 	tiertest.Extended(t)
 	p := newPrimary(t)
-	m := p.mount(false, Options{})
+	m := p.mount(false, Options{sharedLease: true})
 	m.pause()
 	conn := p.dial(Options{})
 	defer conn.Close()

@@ -104,7 +104,10 @@ func (r *raw) removeName(dir uint64, name string, remove func(uint64, string) er
 
 // revoke has the relay give its kernel a notice. Unlike call, it leaves a slow relay its connection.
 func (c *remote) revoke(ctx context.Context, notice []byte) unix.Errno {
-	id, result := c.registerCall()
+	if !c.leases.Load() {
+		return unix.ENOSYS
+	}
+	id, result := c.calls.begin()
 	_ = c.send(controlMessage{Kind: kindRevoke, Call: id, Notice: notice}.reply(), nil) // A failed send closes the connection.
 	select {
 	case errno := <-result:
@@ -112,9 +115,7 @@ func (c *remote) revoke(ctx context.Context, notice []byte) unix.Errno {
 	case <-c.ended:
 	case <-ctx.Done():
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.calls, id)
+	c.calls.end(id, unix.ETIMEDOUT)
 	return unix.ETIMEDOUT
 }
 
@@ -122,7 +123,7 @@ func (c *remote) revoke(ctx context.Context, notice []byte) unix.Errno {
 // takes no page or directory lock, and must reach the kernel before those answers.
 func (r *relay) revoke(c controlMessage) {
 	r.fresh.revoke(c.Notice)
-	write := sync.OnceValue(func() unix.Errno { return r.m.dev.write(c.Notice, nil) })
+	write := sync.OnceValue(func() unix.Errno { return r.m.notify(c.Notice) })
 	if isAttrNotice(c.Notice) && !isClosed(r.ended) {
 		_ = write() // The helper sends the result.
 	}

@@ -23,8 +23,9 @@ type RemoteUser struct {
 
 // These limits apply to each mount of a remote user.
 const (
-	maxUserRequests = 64 // This many requests may be in progress; further ones wait.
-	maxUserWaiters  = 48 // This many of those requests may wait for a lock.
+	maxUserRequests = 64  // This many requests may be in progress; further ones wait.
+	maxUserWaiters  = 48  // This many of those requests may wait for a lock.
+	maxUserYielded  = 256 // This many more may wait for their kernel to drop pages.
 	maxUserLocks    = 1024
 	maxUserHolds    = 1 << 18 // A recovery accepts this many nodes that the kernel holds.
 )

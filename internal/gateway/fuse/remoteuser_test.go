@@ -193,7 +193,7 @@ func FuzzScreen(f *testing.F) {
 		s := newScreen()
 		s.started = true
 		if errno, err := s.admit(p); errno == 0 && err == nil {
-			if s.answered(p); len(s.slots)+len(s.pending) > 0 {
+			if s.answered(p); s.slots+len(s.pending) > 0 {
 				t.Errorf("an answered request is pending")
 			}
 		}

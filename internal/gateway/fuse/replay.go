@@ -66,7 +66,7 @@ func (j *journal) plan() (list []*entry, exact bool) {
 		case kind == kindSyncing:
 			continue
 		case e.state.Load() == entryAsked:
-		case replyError(e.answer[:]) != 0, node >= hallID,
+		case replyError(e.answer[:]) != 0 && kind != kindLocking, node >= hallID,
 			kind == kindNaming && e.answeredAt <= namesSynced,
 			kind == kindChanging && e.answeredAt <= max(allSynced, synced[node]):
 			continue
@@ -183,7 +183,9 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 	id, node, answered := requestID(p)&^resentBit, r.node(changedNode(p)), len(before) > 0
 	switch {
 	case !answered:
-		r.c.AwaitReplays()
+		if err := r.c.AwaitReplays(); err != nil {
+			return nil, err
+		}
 	case r.c.Intact(), kind == kindChanging && r.c.WritesThrough(node):
 		return before, nil
 	case op == opCopyRange && r.c.WritesThrough(r.node(nodeID(p))):

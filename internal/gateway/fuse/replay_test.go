@@ -52,7 +52,12 @@ func newCrashing(t *testing.T, lease bool) *crashing {
 }
 
 func (p *primary) mountCrashing(t *testing.T, lease bool, o Options) *crashing {
-	c := &crashing{moving: p.mount(!lease, o), t: t}
+	o.sharedLease = lease
+	return p.mount(!lease, o).crashing(t)
+}
+
+func (m *moving) crashing(t *testing.T) *crashing {
+	c := &crashing{moving: m, t: t}
 	if !c.journal.active() {
 		tiertest.NotApplicable(t, "needs Linux 6.9")
 	}

@@ -6,6 +6,7 @@ import (
 	"unsafe"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 )
 
 // The journal needs these opcodes, besides those of the relay and of screen.
@@ -74,6 +75,17 @@ func overwrites(p []byte) bool {
 	return op == opFallocate || op == opCopyRange || op == opWrite && !appends((*gofuse.WriteIn)(unsafe.Pointer(&p[0])))
 }
 
+// asUnlock turns a refused request of flock(2) into the unlock that it amounts to, and reports whether it was one.
+func asUnlock(p []byte, errno unix.Errno) bool {
+	locks, refused := opcode(p) == opSetLock || opcode(p) == opWaitLock, errno == unix.EAGAIN || errno == unix.EINTR
+	if !locks || !refused {
+		return false
+	}
+	in := (*gofuse.LkIn)(unsafe.Pointer(&p[0]))
+	in.Lk.Typ = unix.F_UNLCK
+	return in.LkFlags&gofuse.FUSE_LK_FLOCK != 0
+}
+
 func nodeID(p []byte) uint64 { return binary.NativeEndian.Uint64(p[16:]) }
 
 // changedNode returns the node that a request changes: for most, the one that it is sent to.
@@ -129,7 +141,10 @@ func entriesOf(op uint32, answer []byte) iter.Seq[[]byte] {
 }
 
 // canResend reports whether the kernel of an INIT sends unanswered requests again on demand (Linux 6.9).
-func canResend(init []byte) bool {
+func canResend(init []byte) bool { return offers(init, gofuse.CAP_HAS_RESEND) }
+
+// offers reports whether an INIT has a capability beyond the first 32.
+func offers(init []byte, capability uint64) bool {
 	const flags2 = requestHeader + 16
-	return len(init) >= flags2+4 && binary.NativeEndian.Uint32(init[flags2:])&(gofuse.CAP_HAS_RESEND>>32) != 0
+	return len(init) >= flags2+4 && binary.NativeEndian.Uint32(init[flags2:])&uint32(capability>>32) != 0
 }

@@ -51,6 +51,7 @@ type link struct {
 	pause       func()                                               // pause returns when the mount is paused or has ended.
 	onPostponed func(request []byte)                                 // If set, this is called for each postponed request.
 	fail        func()                                               // fail ends the mount, so that it is mounted again.
+	yieldSlot   func() (retake func())                               // If set, a request calls this while it waits for later messages of its kernel.
 	hangUp      func()                                               // If set, hangUp ends the connection to a relay.
 }
 
@@ -79,8 +80,8 @@ type responder struct {
 	waiters [][]byte // The next responder answers these postponed requests.
 }
 
-// newResponder makes a mount a client of a file system: a new one, with the lease if that can be
-// had, or the one of a ticket. Call start or end next, after the recovery if it has one.
+// newResponder makes a mount a client of a file system: a new one, or the one of a
+// ticket. Call start or end next, after the recovery if it has one.
 func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	s := &responder{link: l, log: o.Log, stopNotifying: func() {}}
 	s.usage = cmp.Or(o.Usage, new(Usage))
@@ -106,15 +107,23 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 				r.notify(ch)
 			}
 		},
-		Session: &fs.SessionOptions{Owner: o.Owner, Place: o.Place, Pause: l.pause, Journal: true, Disconnect: l.hangUp},
+		Session: &fs.SessionOptions{Owner: o.Owner, Place: o.Place, Exclusive: o.Exclusive, Pause: l.pause, Journal: true, Disconnect: l.hangUp},
 	}
+	var err error
 	if t == nil {
-		r.c = f.Attach(client)
-		r.asks = o.far || !r.c.Lease(r.recall)
-	} else if err := r.resume(t, client); err != nil {
+		err = r.attach(o, client)
+	} else {
+		err = r.resume(t, client)
+	}
+	if err != nil {
 		s.cancel()
 		return nil, err
-	} else if t.Checkpoint != nil {
+	}
+	if r.asks && !f.ReadOnly() {
+		r.pages = &pageCache{s: s}
+	}
+	r.directMaps = t == nil || t.DirectMaps
+	if t != nil && t.Checkpoint != nil {
 		s.recovery = &recovery{responder: s, client: client, changed: map[fs.Change]bool{}, modes: map[uint64]uint32{}}
 	}
 	if t != nil && t.Uncached {
@@ -127,6 +136,21 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	s.raw, s.library = r, gofuse.NewProtocolServer(answers, mountOptions(o, r.asks))
 	s.wg.Go(func() { r.tend(o.Timeout) })
 	return s, nil
+}
+
+// attach begins a session. A mount gets the cache lease only if no other client can change anything.
+func (r *raw) attach(o Options, client fs.ClientOptions) error {
+	r.c = r.f.Attach(client)
+	err := r.c.Admit()
+	wantsLease := o.Exclusive || !o.far && (r.f.ReadOnly() || o.sharedLease)
+	r.asks = err != nil || !wantsLease || !r.c.Lease(r.recall)
+	if err == nil && o.Exclusive && r.asks {
+		err = fs.ErrMounted
+	}
+	if err != nil {
+		r.c.Close()
+	}
+	return err
 }
 
 // resume continues the session of a ticket.
@@ -167,6 +191,7 @@ func (s *responder) negotiate(init []byte) ([]byte, error) {
 		return nil, fmt.Errorf("the kernel's version of FUSE is too old: %w", atoll.ErrUnsupported)
 	}
 	s.init = slices.Clone(init)
+	s.raw.directMaps = s.raw.directMaps && offers(init, gofuse.CAP_DIRECT_IO_ALLOW_MMAP)
 	s.raw.server.capabilities = binary.NativeEndian.Uint32(init[requestHeader+12:])
 	return out[:n], nil
 }
@@ -297,6 +322,9 @@ func (s *responder) suspend() {
 // park is the last step of a pause, when no request runs or comes any more.
 func (s *responder) park() (*ticket, error) {
 	r := s.raw
+	if isClosed(r.server.abandoned) {
+		return nil, fmt.Errorf("requests were left to the next primary: %w", atoll.ErrClosed)
+	}
 	s.checkpointing.Lock()
 	defer s.checkpointing.Unlock()
 	// A paused mount may be unmounted, and nobody would hear of a later loss.
@@ -315,7 +343,7 @@ func (s *responder) park() (*ticket, error) {
 		return nil, err
 	}
 	s.parked = true
-	t := &ticket{Format: ticketFormat, Session: id, Root: r.root, Lease: !r.asks, Init: s.init, Locked: locked, Waiters: s.waiters, Uncached: uncached}
+	t := &ticket{Format: ticketFormat, Session: id, Root: r.root, Lease: !r.asks, Init: s.init, Locked: locked, Waiters: s.waiters, Uncached: uncached, DirectMaps: r.directMaps}
 	if r.past != nil {
 		t.Versions = r.past.save()
 	}

@@ -70,15 +70,17 @@ func hasExtensions(p []byte) bool {
 // allocates what a request asks for, and starts a goroutine for each.
 type screen struct {
 	started bool          // started is set once INIT has arrived. Only admit uses it.
-	slots   chan struct{} // Each pending request, except an interrupt, holds a slot.
+	freed   chan struct{} // freed wakes admit.
 	ended   chan struct{} // ended is closed when no more replies come.
 
 	mu      sync.Mutex
+	slots   int             // Each pending request, except an interrupt, holds a slot.
+	yielded int             // So many of those requests have called yield.
 	pending map[uint64]bool // Request IDs are even; an interrupt has its request's ID plus one.
 }
 
 func newScreen() *screen {
-	return &screen{slots: make(chan struct{}, maxUserRequests), ended: make(chan struct{}), pending: map[uint64]bool{}}
+	return &screen{freed: make(chan struct{}, 1), ended: make(chan struct{}), pending: map[uint64]bool{}}
 }
 
 // admit waits until a request may go to the library. If it returns an errno, that is the answer instead. An error is
@@ -113,11 +115,47 @@ func (s *screen) admit(p []byte) (unix.Errno, error) {
 	case id == 0 || id%2 != 0 || !s.add(id):
 		return bad("has a wrong number")
 	}
+	for !s.takeSlot() {
+		select {
+		case <-s.freed:
+		case <-s.ended:
+			return 0, atoll.ErrClosed
+		}
+	}
+	return 0, nil
+}
+
+// yield frees the slot of a request that waits for later messages, which could otherwise not be read. The screen may be nil.
+func (s *screen) yield() (retake func()) {
+	if s == nil {
+		return func() {}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.yielded++
+	s.signal()
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.yielded--
+	}
+}
+
+// takeSlot reports whether another request may run.
+func (s *screen) takeSlot() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	free := s.slots < maxUserRequests+min(s.yielded, maxUserYielded)
+	if free {
+		s.slots++
+	}
+	return free
+}
+
+func (s *screen) signal() {
 	select {
-	case s.slots <- struct{}{}:
-		return 0, nil
-	case <-s.ended:
-		return 0, atoll.ErrClosed
+	case s.freed <- struct{}{}:
+	default:
 	}
 }
 
@@ -136,11 +174,11 @@ func (s *screen) add(id uint64) bool {
 func (s *screen) answered(p []byte) {
 	id := binary.NativeEndian.Uint64(p[8:])
 	s.mu.Lock()
-	request := id%2 == 0 && s.pending[id]
+	defer s.mu.Unlock()
+	if id%2 == 0 && s.pending[id] {
+		s.slots--
+		s.signal()
+	}
 	delete(s.pending, id)
 	delete(s.pending, id|1)
-	s.mu.Unlock()
-	if request {
-		<-s.slots
-	}
 }

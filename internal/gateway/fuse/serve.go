@@ -44,7 +44,7 @@ type remote struct {
 	responder *responder  // responder is nil before the first message.
 	ready     atomic.Bool // ready means that responder is set and the relay can pause.
 	lease     atomic.Bool
-	leases    bool              // The relay takes read leases. Only deliver uses this.
+	leases    atomic.Bool       // The relay takes read leases.
 	last      bool              // The relay has sent its last request. Only deliver uses this.
 	final     bool              // The mount will not come back. Only deliver uses this.
 	holds     map[uint64]uint64 // A recovery collects lookup counts here. Only deliver uses this.
@@ -58,9 +58,7 @@ type remote struct {
 	ended   chan struct{} // ended is closed when reading has ended.
 	over    chan struct{} // over is closed when Serve returns.
 
-	mu       sync.Mutex
-	calls    map[uint64]chan unix.Errno
-	lastCall uint64
+	calls pendingCalls
 }
 
 // Serve answers the requests that come over a connection, until the connection or ctx ends, or the mount at the other
@@ -69,7 +67,7 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 	o.far = true
 	o.defaults(o.Name)
 	c := &remote{
-		f: f, o: o, conn: conn, calls: map[uint64]chan unix.Errno{}, holds: map[uint64]uint64{},
+		f: f, o: o, conn: conn, holds: map[uint64]uint64{},
 		pausing: make(chan struct{}), stopped: make(chan struct{}), ended: make(chan struct{}), over: make(chan struct{}),
 	}
 	c.pause = sync.OnceFunc(func() { close(c.pausing) })
@@ -190,7 +188,7 @@ func (c *remote) begin(init []byte, t *ticket) error {
 		}
 		c.guard.answered(init)
 	}
-	c.lease.Store(t != nil && t.Lease)
+	c.lease.Store(t != nil && t.Lease || t == nil && c.o.Exclusive)
 	c.sending.Lock() // The relay expects the answer before any call.
 	s, err := newResponder(c.f, c.o, c.link(), t)
 	var answer []byte
@@ -224,7 +222,7 @@ func (c *remote) begin(init []byte, t *ticket) error {
 
 // markReady lets the mount pause, and get read leases if its relay takes them.
 func (c *remote) markReady() {
-	if c.leases {
+	if c.leases.Load() {
 		c.responder.acceptLeases()
 	}
 	c.ready.Store(true)
@@ -232,7 +230,7 @@ func (c *remote) markReady() {
 
 // refuse tells the relay if an error means that it need not try again.
 func (c *remote) refuse(err error) {
-	if errors.Is(err, ErrNotResumable) {
+	if errors.Is(err, ErrNotResumable) || errors.Is(err, fs.ErrExclusive) || errors.Is(err, fs.ErrMounted) {
 		c.final = true
 		_ = c.send(controlMessage{Kind: kindRefused, Reason: err.Error()}.reply(), nil) // The connection ends anyway.
 	}
@@ -244,12 +242,12 @@ func (c *remote) control(p []byte) error {
 	case err != nil:
 		return err
 	case m.Kind == kindResume && c.responder == nil && (c.guard == nil || !m.Ticket.Lease):
-		c.leases = m.Leases
+		c.leases.Store(m.Leases)
 		return c.begin(m.Ticket.Init, m.Ticket)
 	case m.Kind == kindResume || c.responder == nil:
 		return fmt.Errorf("control message %q of a mount is not allowed here: %w", m.Kind, atoll.ErrInvalid)
 	case m.Kind == kindHello:
-		c.leases = m.Leases
+		c.leases.Store(m.Leases)
 		c.markReady()
 	case m.Kind == kindCheckpoint:
 		c.checkpoint(m.Dirty)
@@ -264,12 +262,7 @@ func (c *remote) control(p []byte) error {
 		c.last = true
 		close(c.stopped)
 	case m.Kind == kindResult:
-		c.mu.Lock()
-		if result := c.calls[m.Call]; result != nil {
-			result <- m.Errno
-			delete(c.calls, m.Call)
-		}
-		c.mu.Unlock()
+		c.calls.end(m.Call, m.Errno)
 	case m.Kind == kindRelock && c.lease.Load():
 		c.helpers.Go(func() {
 			if c.responder.raw.c.Relock() != nil {
@@ -283,7 +276,7 @@ func (c *remote) control(p []byte) error {
 func (c *remote) link() link {
 	return link{
 		reply: func(head, data []byte) {
-			if c.leavesToSuccessor(head) {
+			if c.responder.raw.leavesToSuccessor(head, c.o.Patient) {
 				c.hangUp()
 				return
 			}
@@ -304,8 +297,9 @@ func (c *remote) link() link {
 				c.guard.answered(request)
 			}
 		},
-		lock:   c.lock,
-		revoke: c.revoke,
+		yieldSlot: c.guard.yield,
+		lock:      c.lock,
+		revoke:    c.revoke,
 		pause: func() {
 			c.pause()
 			<-c.over
@@ -313,19 +307,6 @@ func (c *remote) link() link {
 		fail:   func() { _ = c.conn.Close() },
 		hangUp: c.hangUp,
 	}
-}
-
-// leavesToSuccessor reports whether an answer is an error that the next opening of the file system
-// need not give. Its request then stays in flight, as in a crash, and the journal applies it once.
-func (c *remote) leavesToSuccessor(answer []byte) bool {
-	r := c.responder.raw
-	if errno := replyError(answer); errno != unix.EIO && errno != unix.ETIMEDOUT || !r.c.Recoverable() {
-		return false
-	}
-	if c.f.Serves() { // A request that has outlived one opening may be what makes each fail.
-		return c.f.Ended() && requestID(answer)&resentBit == 0
-	}
-	return c.o.Patient || isClosed(c.o.Leaving) || c.f.Ended()
 }
 
 // send writes a message of one or two parts, or ends the connection.
@@ -368,19 +349,10 @@ func (c *remote) call(m controlMessage) unix.Errno {
 }
 
 func (c *remote) beginCall(m controlMessage) <-chan unix.Errno {
-	id, result := c.registerCall()
+	id, result := c.calls.begin()
 	m.Call = id
 	_ = c.send(m.reply(), nil) // A failed send closes the connection.
 	return result
-}
-
-// registerCall returns the number of a new call, and the channel for its result.
-func (c *remote) registerCall() (uint64, <-chan unix.Errno) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.lastCall++
-	c.calls[c.lastCall] = make(chan unix.Errno, 1)
-	return c.lastCall, c.calls[c.lastCall]
 }
 
 // lock is mirror.lock at the relay.

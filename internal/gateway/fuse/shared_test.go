@@ -22,12 +22,12 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// pair is two mounts without the lease. The second is a plain user's.
+// pair is two mounts. The first began at the primary, and the second is a plain user's.
 type pair [2]*crashing
 
 func newPair(t *testing.T) pair {
 	p := newPrimary(t)
-	return pair{p.mountCrashing(t, false, Options{}), p.mountCrashing(t, false, Options{RemoteUser: &RemoteUser{}, Owner: "alice"})}
+	return pair{p.mount(false, Options{}).crashing(t), p.mountCrashing(t, false, Options{RemoteUser: &RemoteUser{}, Owner: "alice"})}
 }
 
 // crash ends the primary in the middle of its work, and recovers both mounts at the next one.
@@ -41,6 +41,9 @@ func (both pair) crash() {
 		c.awaitLoss()
 	}
 	p.open()
+	if rand.IntN(2) == 0 {
+		both.interruptRecovery()
+	}
 	var wg sync.WaitGroup
 	var errs [2]error
 	for i, c := range both {
@@ -48,6 +51,56 @@ func (both pair) crash() {
 	}
 	wg.Wait()
 	no(p.t, errors.Join(errs[:]...))
+}
+
+// interruptRecovery crashes or stops the primary while the mounts recover, or while one waits for the other.
+func (both pair) interruptRecovery() {
+	p, late := both[0].p, rand.IntN(4)
+	var wg sync.WaitGroup
+	for i, c := range both {
+		if i != late {
+			wg.Go(func() { _ = c.reconnect() }) // The next try tells whether the mount is lost.
+		}
+	}
+	time.Sleep(rand.N(10 * time.Millisecond))
+	if rand.IntN(2) == 0 {
+		p.f.Abort()
+	} else {
+		no(p.t, p.f.Close(p.t.Context()))
+	}
+	wg.Wait()
+	for _, c := range both {
+		if c.paused == nil {
+			c.disconnect()
+		}
+		<-c.over
+	}
+	p.open()
+}
+
+// A primary that stops while one mount has replayed its journal leaves the other's to the next.
+func TestStopDuringRecovery(t *testing.T) {
+	both := newPair(t)
+	p, shells := both[0].p, [2]*script{}
+	for i, c := range both {
+		shells[i] = startScript(t, c.Dir())
+		shells[i].says(fmt.Sprintf("exec 3>%d; flock 3; echo kept >&3", i), "")
+	}
+	both[0].losing.Store(true)
+	shells[0].begin("mkdir d")
+	both[0].awaitLoss()
+	both[1].disconnect()
+	p.stopping = make(chan struct{})
+	p.crash()
+	close(p.stopping)
+	if both[0].reconnect() == nil {
+		t.Fatal("one mount has gone on without the other")
+	}
+	p.stopping = nil
+	p.restart()
+	onEach(t, make([]string, 2), 1, func(_ string, i, _ int) error { return both[i].reconnect() })
+	shells[0].expect("")
+	shells[1].says("cat 0 1; rmdir d", "kept kept")
 }
 
 // through runs steps on both mounts concurrently, and through some crashes. It returns how many each has made.
@@ -254,9 +307,9 @@ func TestMountDuringRecovery(t *testing.T) {
 	s := c.beginRecovery()
 	mounted := make(chan *responder, 1)
 	go func() {
-		o := Options{}
+		o := Options{sharedLease: true}
 		o.defaults("")
-		next, _ := newResponder(c.p.f, o, link{}, nil) // Only a ticket can be refused.
+		next, _ := newResponder(c.p.f, o, link{}, nil) // No mount is exclusive.
 		mounted <- next
 	}()
 	time.Sleep(50 * time.Millisecond) // If the mount is not waiting by then, the test covers less.

@@ -19,7 +19,7 @@ const dyingWait = 10 * time.Second
 // standby is a holder that waits for its server to die.
 type standby struct {
 	holder *exec.Cmd
-	alive  *os.File // alive is a pipe to the holder. Only this process has the write end.
+	proxy  *noticeProxy // The holder learns of this process's end when the proxy's socket closes.
 	socket string
 	exited chan struct{}
 }
@@ -41,55 +41,73 @@ func (p *Paused) Guard(holder *exec.Cmd, socket string) error {
 	if !j.active() || j.standby != nil && !isClosed(j.standby.exited) {
 		return nil
 	}
-	j.standby.stop()
-	j.standby = nil
+	j.stopStandby()
 	if p.dev.simulated != nil {
 		return (&Paused{dir: p.dir, dev: p.dev, journal: j}).startHolder(holder, socket)
 	}
-	watched, alive, err := os.Pipe()
+	proxy, watched, err := newNoticeProxy()
 	if err != nil {
 		return fmt.Errorf("start a holder for the mount on %s: %w", p.dir, err)
 	}
-	defer watched.Close()
+	defer unix.Close(watched)
 	locks, err := (*mirror)(nil).stash()
 	if err == nil {
 		defer unix.Close(locks)
-		copied := &Paused{dir: p.dir, minor: p.minor, dev: p.dev, locks: locks, fence: p.fence, journal: j, marker: int(watched.Fd())}
+		copied := &Paused{dir: p.dir, minor: p.minor, dev: p.dev, locks: locks, fence: p.fence, journal: j, marker: watched}
 		err = copied.startHolder(holder, socket)
 	}
 	if err != nil {
-		_ = alive.Close()
+		proxy.close()
 		return err
 	}
-	s := &standby{holder, alive, socket, make(chan struct{})}
+	s := &standby{holder, proxy, socket, make(chan struct{})}
 	go func() {
 		_ = holder.Wait() // The holder is normally killed, so an error is expected.
 		close(s.exited)
 	}()
 	j.standby = s
+	if p.dev.mayAbort() { // A notice that waits keeps the connection open, so the holder must be able to end it.
+		j.proxy.Store(proxy)
+	}
 	return nil
 }
 
-// stop ends the holder, if there is one.
-func (s *standby) stop() {
+// stopStandby ends the holder, if there is one. One that is writing a notice exits once the mount is served or has ended.
+func (j *journal) stopStandby() {
+	s := j.standby
 	if s == nil {
 		return
 	}
+	j.standby = nil
+	j.proxy.Store(nil)
 	_ = s.holder.Process.Kill() // The holder may have exited.
-	<-s.exited
-	_, _ = s.alive.Close(), os.Remove(s.socket)
+	select {
+	case <-s.exited:
+	case <-time.After(time.Second):
+	}
+	s.proxy.close()
+	_ = os.Remove(s.socket)
 }
 
 // awaitCrash blocks a standby until its server has died. It reports whether the mount can be recovered then. It does
 // not poll the device, which would wake it for every request.
 func awaitCrash(ctx context.Context, minor int) bool {
+	socket, err := unix.Dup(holderMarker)
+	if err != nil || unix.SetNonblock(socket, true) != nil {
+		return false
+	}
+	go serveNotices(os.NewFile(uintptr(socket), "server"), newDevice(endpoint{fd: holderDevice}, 0))
 	server, alive := os.Getppid(), time.Now()
 	for {
 		n, err := unix.Poll([]unix.PollFd{{Fd: holderMarker}}, 1000)
 		switch {
 		case n > 0:
 			j, err := openJournal(holderJournal)
-			return err == nil && j.replayable() != nil
+			recoverable := err == nil && j.replayable() != nil
+			if !recoverable {
+				_ = cutDevice(holderDevice, minor) // There is nowhere to report an error.
+			}
+			return recoverable
 		case ctx.Err() != nil, err != nil && err != unix.EINTR:
 			return false
 		case !dying(server):

@@ -6,24 +6,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A mount whose own server stops being the primary, without a handover, treats that as a crash. Its
-// requests stay in flight, and it replays its journal at the successor.
+// A mount whose file system is closed, fails or is taken over under its requests treats that as a crash. The requests
+// stay in flight, and the mount replays its journal at the next opening.
 
-// primaryReplaced reports whether this server has permanently lost the file system.
-func (r *raw) primaryReplaced() bool { return !r.f.Serves() && r.f.Ended() }
-
-// leavesToSuccessor reports whether an answer is an error that the next primary need not give.
-func (m *Mount) leavesToSuccessor(answer []byte) bool {
-	switch replyError(answer) {
-	case unix.EIO, unix.ETIMEDOUT, unix.EINTR:
-		return m.resumable.Load() && m.raw.primaryReplaced() && m.raw.c.Recoverable()
+// leavesToSuccessor reports whether an answer is an error that the next opening of the file system need not give.
+// A patient mount also waits for that while the primary's lease is in doubt.
+func (r *raw) leavesToSuccessor(answer []byte, patient bool) bool {
+	errno := replyError(answer)
+	failed := errno == unix.EIO || errno == unix.ETIMEDOUT
+	switch {
+	case !failed && errno != unix.EINTR, !r.c.Recoverable():
+		return false
+	case isClosed(r.server.abandoned), failed && r.f.Leaving():
+		return true
+	case r.f.Serves(): // A request that has outlived one opening may be what makes each fail.
+		return r.f.Ended() && requestID(answer)&resentBit == 0
 	}
-	return false
+	return failed && patient || r.f.Ended()
 }
 
 // answer gives the kernel an answer of this server, or pauses the mount instead.
 func (m *Mount) answer(head, data []byte) {
-	if !m.leavesToSuccessor(head) {
+	if !m.resumable.Load() || !m.raw.leavesToSuccessor(head, false) {
 		m.journal.answer(m.dev, head, data)
 		return
 	}
@@ -33,10 +37,10 @@ func (m *Mount) answer(head, data []byte) {
 
 // fallBackOnJournal returns the ticket for a recovery, or ends the mount if there is none. No request
 // or checkpoint runs any more.
-func (m *Mount) fallBackOnJournal(s *responder) (*ticket, error) {
+func (m *Mount) fallBackOnJournal(s *responder, cause error) (*ticket, error) {
 	t := m.journal.replayable()
 	if t == nil {
-		return nil, errors.Join(ErrNotResumable, m.cut())
+		return nil, errors.Join(cause, ErrNotResumable, m.cut())
 	}
 	s.abandoned = true
 	return t, nil

@@ -58,6 +58,8 @@ type Client struct {
 	recall func() // see Lease
 	holds  *[64]holdShard
 
+	endsWithPrimary atomic.Bool
+
 	changing *atomic.Int32 // calls that run between announce and end
 	request  uint64        // see For
 }

@@ -45,6 +45,7 @@ var (
 	ErrQuota       error = &Error{syscall.EDQUOT, atoll.ErrNoSpace}
 	ErrUnsupported error = &Error{syscall.EOPNOTSUPP, atoll.ErrUnsupported}
 	ErrLocked      error = &Error{syscall.EAGAIN, atoll.ErrBusy}
+	ErrDeadlock    error = &Error{syscall.EDEADLK, atoll.ErrBusy}
 	ErrNoLocks     error = &Error{syscall.ENOLCK, atoll.ErrBusy}
 	ErrInterrupted error = &Error{syscall.EINTR, atoll.ErrTimeout}
 )

@@ -40,6 +40,8 @@ type Options struct {
 	ServesFor func() time.Duration
 	// ReadLeases reports whether read leases may be granted. Nil means that no opening grants them.
 	ReadLeases func() bool
+	// Stopping is closed when the server takes no more mounts. It may be nil.
+	Stopping <-chan struct{}
 
 	// UID and GID own the root directory of a new file system.
 	UID, GID uint32
@@ -139,6 +141,7 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 	f.dirty.init()
 	f.reaper.init()
 	f.locks.files, f.locks.changed = map[uint64][]heldLock{}, make(chan struct{})
+	f.locks.waiters, f.locks.closing = map[LockHolder][]*lockWaiter{}, map[closingFile]time.Time{}
 	f.room.init(f)
 	f.purse.space = o.Space
 	if err := errors.Join(f.load(ctx), f.loadQuotas(), f.loadTrash()); err != nil {
@@ -359,6 +362,16 @@ func (f *FS) sinceOutage(now time.Time) time.Duration {
 		return 0
 	}
 	return now.Sub(time.Unix(0, f.unserved.Load())).Abs()
+}
+
+// Leaving reports whether this opening takes no more mounts, because it or its server is being closed.
+func (f *FS) Leaving() bool {
+	select {
+	case <-f.opts.Stopping:
+		return true
+	default:
+		return f.closing.Load() || f.closed.Load()
+	}
 }
 
 // Ended reports whether this opening serves nothing any more: it is closed, has failed, or is fenced.

@@ -15,8 +15,6 @@ func (c *Client) Lease(recall func()) bool {
 		c.recall = recall
 	} else {
 		s.recall.Store(&recall)
-		c.f.evict(func(o *Client) bool { return o.HasLease() && s.place != "" && s.place == o.session.place })
-		c.f.dropCrashed(func(o *Client) bool { return s.place != "" && s.place == o.session.mountPoint })
 		if c.awaitCrashed() != nil {
 			return false
 		}

@@ -2,6 +2,7 @@ package fs
 
 import (
 	"cmp"
+	"math"
 	"slices"
 )
 
@@ -31,6 +32,19 @@ func (t *lockTable) heldIn(ino uint64, h heldLock) (parts []Lock) {
 		rest.From = l.To + 1
 	}
 	return append(parts, rest)
+}
+
+// merged extends a held lock over its holder's adjacent locks of the same kind, as fcntl(2) reports it.
+func (t *lockTable) merged(ino uint64, h heldLock) Lock {
+	parts := t.heldIn(ino, heldLock{h.LockHolder, Lock{To: math.MaxInt64}})
+	at := slices.IndexFunc(parts, func(part Lock) bool { return part.From == h.From })
+	for i := at; i >= 0 && parts[i].Kind == h.Kind; i-- {
+		h.From = parts[i].From
+	}
+	for i := at; i < len(parts) && parts[i].Kind == h.Kind; i++ {
+		h.To = parts[i].To
+	}
+	return h.Lock
 }
 
 // restore tells a client what a holder has in the range of a lock that it did not get. It never unlocks

@@ -10,10 +10,9 @@ import (
 	"github.com/atollstore/atoll/internal/retry"
 )
 
-// Programs on several machines lock files through the clients of the file system. Those of
-// a mount on the owner's own machine have their kernel do that, which asks nobody; so such
-// a client tells its kernel of the locks of all others (ClientOptions.Lock), and the kernel
-// says whether its programs have any in their way.
+// The lock table decides on the locks of all mounts. Only a kernel with the cache lease keeps its
+// programs' locks itself. If that mount is not exclusive, its client tells the kernel of the locks
+// of all others (ClientOptions.Lock), and the kernel says whether its programs have any in their way.
 
 // Lock is a lock of fcntl(2) on bytes of a file, or one of flock(2) on all of it.
 type Lock struct {
@@ -53,6 +52,8 @@ type lockTable struct {
 	mu      sync.Mutex // also held while clients are told
 	files   map[uint64][]heldLock
 	changed chan struct{} // closed when a lock went
+	waiters map[LockHolder][]*lockWaiter
+	closing map[closingFile]time.Time
 }
 
 func (h *heldLock) blocks(l *heldLock) bool {
@@ -60,12 +61,9 @@ func (h *heldLock) blocks(l *heldLock) bool {
 		(h.Kind == WriteLock || l.Kind == WriteLock)
 }
 
-// lockRetry is how often a kernel is asked again that has a lock in the way.
-const lockRetry = 50 * time.Millisecond
-
 // Lock takes, changes or gives back a lock. While another one is in its way it waits, or
 // with wait nil returns ErrLocked; when wait is closed it returns ErrInterrupted. It always
-// waits while the client with the lease is suspended.
+// waits while the client with the lease is suspended. A wait that could never end returns ErrDeadlock.
 func (c *Client) Lock(ctx context.Context, ino uint64, l Lock, wait <-chan struct{}) error {
 	if l.From < 0 || l.To < l.From {
 		return ErrInvalid
@@ -76,20 +74,17 @@ func (c *Client) Lock(ctx context.Context, ino uint64, l Lock, wait <-chan struc
 		}
 		return nil
 	}
-	for { // who waits keeps nobody from closing the file system
-		changed, err := c.attemptLock(ino, l)
-		if err != errSuspended && (err != ErrLocked || wait == nil) {
-			return err
-		}
-		select {
-		case <-changed:
-		case <-time.After(lockRetry):
-		case <-wait:
-			return ErrInterrupted
-		case <-ctx.Done():
-			return ErrInterrupted
-		}
-	}
+	return c.awaitLock(ctx, ino, l, wait)
+}
+
+// MustPublish reports whether a request ends a write lock of its holder, so that what the holder has changed in
+// mappings has to reach the file system first. A WAL index is exempt, since no other mount can use it meanwhile.
+func (c *Client) MustPublish(ino uint64, l Lock) bool {
+	t, h := &c.f.locks, heldLock{LockHolder{c, l.Owner, l.Flock}, l}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	writes := slices.ContainsFunc(t.heldIn(ino, h), func(part Lock) bool { return part.Kind == WriteLock })
+	return writes && l.Kind != WriteLock && !slices.ContainsFunc(t.files[ino], t.usesWALIndex)
 }
 
 func (c *Client) attemptLock(ino uint64, l Lock) (changed <-chan struct{}, err error) {
@@ -122,10 +117,7 @@ func (c *Client) tryLock(ino uint64, l Lock) (changed <-chan struct{}, err error
 			return nil, ErrNoLocks
 		}
 	}
-	if i := slices.IndexFunc(t.files[ino], func(o heldLock) bool { return o.blocks(&h) }); l.Kind != Unlock && i >= 0 {
-		if s := t.files[ino][i].Client.session; s != nil {
-			s.wanted = true
-		}
+	if l.Kind != Unlock && t.contested(ino, h) {
 		return t.changed, ErrLocked
 	}
 	told := 0
@@ -145,6 +137,20 @@ func (c *Client) tryLock(ino uint64, l Lock) (changed <-chan struct{}, err error
 	}
 	t.put(ino, h)
 	return nil, nil
+}
+
+// contested reports whether any lock is in the way of h, and notes that in the sessions that hold such locks.
+func (t *lockTable) contested(ino uint64, h heldLock) (refused bool) {
+	for _, o := range t.files[ino] {
+		if !o.blocks(&h) && !t.shareWALIndex(o, h) {
+			continue
+		}
+		refused = true
+		if o.Client.session != nil {
+			o.Client.session.wanted = true
+		}
+	}
+	return refused
 }
 
 // allows reports whether MaxLocks of its client leaves room for a lock. Unlocking a part can
@@ -221,6 +227,7 @@ func (c *Client) LockedBy(ctx context.Context, ino uint64, l Lock) (Lock, error)
 		return Lock{}, err
 	}
 	t := &c.f.locks
+	t.awaitClosing(ino, heldLock{LockHolder{c, l.Owner, l.Flock}, l})
 	t.mu.Lock()
 	for c.leaseSuspended() {
 		t.mu.Unlock()
@@ -241,7 +248,10 @@ func (c *Client) lockedBy(ino uint64, l Lock) Lock {
 	}
 	for _, o := range t.files[ino] {
 		if o.blocks(&h) {
-			return o.Lock
+			if o.Client != c { // The number would name an unrelated process.
+				o.PID = 0
+			}
+			return t.merged(ino, o)
 		}
 	}
 	for _, o := range c.f.clients.all() { // kernels only tell whether
@@ -276,18 +286,30 @@ func (t *lockTable) unlockAll(c *Client) {
 	}
 }
 
+// unlockHolder gives back all that one holder has in a file.
+func (t *lockTable) unlockHolder(ino uint64, who LockHolder) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.unlock(who.Client, ino, func(h *heldLock) bool { return h.LockHolder == who })
+}
+
+// unlock gives back the selected locks of a client, and no others: a kernel may give the owner number of a closed
+// file to a new one before it has reported the close.
 func (t *lockTable) unlock(c *Client, ino uint64, which func(*heldLock) bool) {
 	for _, h := range t.files[ino] {
 		if h.Client != c || !which(&h) {
 			continue
 		}
-		h.From, h.To, h.Kind = 0, math.MaxInt64, Unlock
+		h.Kind = Unlock
+		t.put(ino, h)
+		if !slices.ContainsFunc(t.files[ino], func(o heldLock) bool { return o.LockHolder == h.LockHolder }) {
+			h.From, h.To = 0, math.MaxInt64 // This lets a mirror close the holder's file.
+		}
 		for _, o := range c.f.clients.all() {
 			if o != c && o.o.Lock != nil {
 				_ = o.o.Lock(ino, h.LockHolder, h.Lock)
 			}
 		}
-		t.put(ino, h)
 	}
 }
 

@@ -178,7 +178,7 @@ func (c *Client) buryTarget(t Target) error {
 	if t.Allow != nil && t.Allow(&old) != nil {
 		return nil
 	}
-	return c.f.bury(t.Dir, t.Name)
+	return c.bury(t.Dir, t.Name)
 }
 
 // RemoveObject is Unlink with a condition.

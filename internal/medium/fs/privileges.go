@@ -34,6 +34,15 @@ type AttrEditor interface {
 	Fsync(ctx context.Context, ino uint64) error
 }
 
+// DropCapabilities is DropPrivileges for a file that has capabilities, and does nothing for any other. A replayed
+// write has done so before, and must leave those that were set since.
+func (c *Client) DropCapabilities(ctx context.Context, ino uint64) error {
+	if _, err := c.GetXattr(ino, xattrCapability); err != nil || c.repeating() {
+		return failure(err)
+	}
+	return DropPrivileges(ctx, c, ino)
+}
+
 // DropPrivileges removes a regular file's set-ID bits and capabilities. A gateway calls it
 // before it changes the file's content for an unprivileged user; on a mount the kernel does
 // the same. The removal is durable on return, since pages are overwritten in place and could

@@ -110,10 +110,15 @@ func (c *Client) AcceptLeases(invalidate Invalidator) {
 	t.holder(c.id).invalidate = invalidate
 }
 
+// EndsWithPrimary says that the client's mount is served by this process and keeps no journal.
+func (c *Client) EndsWithPrimary() { c.endsWithPrimary.Store(true) }
+
 // leaseTime returns the length of a lease that begins now. The next opening must find the session in the index, or it
-// would not wait for the lease.
+// would not wait for the lease. That does not hold for a mount that a crash of the primary ends.
 func (c *Client) leaseTime() time.Duration {
-	if o := &c.f.opts; o.ReadLeases == nil || !o.ReadLeases() || o.Epoch != 0 && !c.Recoverable() {
+	o := &c.f.opts
+	accounted := o.Epoch == 0 || c.Recoverable() || c.endsWithPrimary.Load()
+	if o.ReadLeases == nil || !o.ReadLeases() || !accounted {
 		return 0
 	}
 	return c.f.cacheTime()

@@ -3,7 +3,6 @@ package fs
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -108,6 +107,9 @@ func (c *Client) end() {
 // announce notifies all other sessions of a change. The caller decrements c.changing once the change is made
 // and reported. The trash is exempt, because it only follows the changes of others.
 func (c *Client) announce() error {
+	if c != c.f.trash.c && c.excluded() {
+		return ErrExclusive
+	}
 	c.changing.Add(1)
 	if c == c.f.trash.c || c.replaying() != nil {
 		return nil
@@ -159,10 +161,10 @@ func (s *recoverable) noteDisturbed() {
 }
 
 // awaitCrashed revokes the tokens of the crashed sessions that do not come back in time, for a client
-// that wants a lock or the lease: they may have locks.
+// that wants a lock or the lease: they may have locks that the table lacks.
 func (c *Client) awaitCrashed() error {
 	for _, o := range c.f.clients.all() {
-		if o.session == nil || o.session.crashed.Load() == 0 || o.Intact() && !o.needsToken() {
+		if o.session == nil || o.session.crashed.Load() == 0 || o.Intact() && !o.HasLease() {
 			continue
 		}
 		if err := o.awaitRecovery(); err != nil {
@@ -180,11 +182,23 @@ func (c *Client) awaitCrashed() error {
 // awaitRecovery returns nil when the session is not in its grace period.
 func (c *Client) awaitRecovery() error {
 	for c.inGrace() {
-		if err := c.f.awaitServing(); err != nil {
+		if err := c.f.pollRecoveries(); err != nil {
 			return err
 		}
-		<-time.After(recoveryPoll)
 	}
+	return nil
+}
+
+// pollRecoveries is one step of a wait for crashed sessions. It fails if they cannot come back to this opening, so
+// that they keep their tokens for the next.
+func (f *FS) pollRecoveries() error {
+	if f.Leaving() {
+		return fmt.Errorf("wait for the recovery of a mount: %w", atoll.ErrClosed)
+	}
+	if err := f.awaitServing(); err != nil {
+		return err
+	}
+	<-time.After(recoveryPoll)
 	return nil
 }
 
@@ -196,8 +210,11 @@ func (c *Client) inGrace() bool {
 	if s.replay.Load() != nil {
 		grace = replayGrace
 	}
-	if crashed == 0 || s.token.Load() == 0 || c.f.open.Err() != nil {
+	if crashed == 0 || s.token.Load() == 0 {
 		return false
+	}
+	if c.f.Leaving() {
+		return true
 	}
 	now := time.Now()
 	served := c.f.sinceOutage(now)
@@ -215,16 +232,19 @@ func (c *Client) hasReplayed() bool {
 
 // AwaitReplays is called during a recovery when all requests that had an answer were replayed. It
 // returns when that is so for all sessions of which a crash has lost something, or their time is up.
-func (c *Client) AwaitReplays() {
+func (c *Client) AwaitReplays() error {
 	if c.replaying().caughtUp.Swap(true) {
-		return
+		return nil
 	}
 	for _, o := range c.f.clients.all() {
-		for o.session != nil && !o.Intact() && !o.hasReplayed() && o.inGrace() && c.f.awaitServing() == nil {
+		for o.session != nil && !o.Intact() && !o.hasReplayed() && o.inGrace() {
+			if err := c.f.pollRecoveries(); err != nil {
+				return err
+			}
 			c.session.crashed.Store(time.Now().UnixNano())
-			<-time.After(recoveryPoll)
 		}
 	}
+	return nil
 }
 
 // revoke keeps the journal of a session from being replayed, until a later checkpoint.
@@ -373,6 +393,9 @@ func (c *Client) NoteSilence(d time.Duration) { c.session.silence.Store(int64(d)
 func (c *Client) Abandon() {
 	s, r := c.session, &c.f.recoveries
 	c.Suspend()
+	c.f.locks.mu.Lock()
+	s.wanted = false
+	c.f.locks.mu.Unlock()
 	r.mu.Lock()
 	listed := slices.Contains(r.list, c)
 	if s.disconnect = nil; listed {
@@ -426,12 +449,11 @@ func (f *FS) Recover(from Checkpoint, o ClientOptions) (*Client, error) {
 		p.locks.put(l.Ino, heldLock{LockHolder{c, l.Owner, l.Flock}, l.Lock})
 	}
 	if c.HasLease() && !c.hasToken(p) {
-		err = errRevoked
-	} else {
-		err = c.loadMarks(p)
-	}
-	if err != nil {
 		c.Close()
+		return nil, errRevoked
+	}
+	if err := c.loadMarks(p); err != nil {
+		c.Abandon()
 		return nil, err
 	}
 	return c, nil
@@ -493,6 +515,9 @@ func (c *Client) replaying() *replay {
 	}
 	return c.session.replay.Load()
 }
+
+// Recovering reports whether the client's calls are part of its recovery.
+func (c *Client) Recovering() bool { return c.replaying() != nil }
 
 // Diverged reports whether the session's kernel may be wrong about where a file ends.
 func (c *Client) Diverged() bool { return c.session.diverged.Load() }
@@ -562,7 +587,9 @@ func (c *Client) madeBefore() (ino uint64, ok bool) {
 // holds, and how often. The caller invalidates the kernel's cache of them, and calls CaughtUp.
 func (c *Client) Recovered(ctx context.Context, holds map[uint64]uint64, o ClientOptions, recall func()) error {
 	f, s, p := c.f, c.session, c.replaying()
-	c.AwaitReplays() // Otherwise the mount's programs could read data that they have seen replaced.
+	if err := c.AwaitReplays(); err != nil { // Otherwise the mount's programs could read data that they have seen replaced.
+		return err
+	}
 	if err := f.Sync(ctx); err != nil {
 		return err
 	}
@@ -604,7 +631,11 @@ func (c *Client) checkLocks(p *replay, maxLocks int) error {
 		return fmt.Errorf("it has %d locks: %w", len(locks), ErrNoSession)
 	}
 	for _, l := range locks {
-		if a, err := c.attr(l.Ino); err != nil || a.Mode&typeMask != modeReg || l.From < 0 || l.To < l.From || l.Kind > WriteLock {
+		a, err := c.attr(l.Ino)
+		if err != nil && err != ErrStale {
+			return err
+		}
+		if a.Mode&typeMask != modeReg || l.From < 0 || l.To < l.From || l.Kind > WriteLock {
 			return fmt.Errorf("its lock on inode %d is not valid: %w", l.Ino, ErrNoSession)
 		}
 	}
@@ -692,7 +723,7 @@ func (t *lockTable) hasOthers(c *Client) bool {
 func (p *replay) unlockFile(ino, file uint64) {
 	for _, h := range p.locks.files[ino] {
 		if h.File == file {
-			h.From, h.To, h.Kind = 0, math.MaxInt64, Unlock
+			h.Kind = Unlock
 			p.locks.put(ino, h)
 		}
 	}

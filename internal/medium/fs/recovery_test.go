@@ -219,7 +219,7 @@ func TestCheckpointWithManyLocks(t *testing.T) {
 }
 
 func sampleRecoveries() storedRecoveries {
-	return storedRecoveries{7, 300, []storedRecovery{{1 << 63, 99, true, false, "user a", "hére", nil}, {id: 2, diverged: true, conflicts: []uint64{0, 300}}}}
+	return storedRecoveries{7, 300, []storedRecovery{{1 << 63, 99, true, false, "user a", "hére", nil, false}, {id: 2, diverged: true, conflicts: []uint64{0, 300}}}}
 }
 
 func TestGoldenRecoveries(t *testing.T) {

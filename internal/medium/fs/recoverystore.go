@@ -25,8 +25,8 @@ const (
 //
 //	version (1), medium, epoch in which it was written
 //	list of sessions:
-//	  number, token (0 for none), flags (1 has the lease, 2 has seen changes of others),
-//	  owner (text), place (text), list of inodes that it writes through (0 for all)
+//	  number, token (0 for none), flags (1 has the lease, 2 has seen changes of others,
+//	  4 is exclusive), owner (text), place (text), list of inodes that it writes through (0 for all)
 type storedRecoveries struct {
 	medium, epoch uint64
 	list          []storedRecovery
@@ -37,12 +37,13 @@ type storedRecovery struct {
 	lease, diverged bool
 	owner, place    string
 	conflicts       []uint64
+	exclusive       bool
 }
 
 func (r *storedRecoveries) encode() []byte {
 	b := appendVarints([]byte(recoveryMagic), recoveryVersion, r.medium, r.epoch, uint64(len(r.list)))
 	for _, s := range r.list {
-		b = appendVarints(b, s.id, s.token, bit(s.lease)|bit(s.diverged)<<1)
+		b = appendVarints(b, s.id, s.token, bit(s.lease)|bit(s.diverged)<<1|bit(s.exclusive)<<2)
 		b = append(appendVarints(b, uint64(len(s.owner))), s.owner...)
 		b = append(appendVarints(b, uint64(len(s.place))), s.place...)
 		b = appendVarints(appendVarints(b, uint64(len(s.conflicts))), s.conflicts...)
@@ -66,8 +67,8 @@ func decodeRecoveries(b []byte) (storedRecoveries, error) {
 		return storedRecoveries{}, fmt.Errorf("sessions to recover in format %d: %w", version, atoll.ErrVersion)
 	}
 	r := storedRecoveries{medium: v.number(), epoch: v.number(), list: readList(v, func() storedRecovery {
-		id, token, flags := v.number(), v.number(), v.atMost(3)
-		return storedRecovery{id, token, flags&1 != 0, flags&2 != 0, v.text(), v.text(), readList(v, v.number)}
+		id, token, flags := v.number(), v.number(), v.atMost(7)
+		return storedRecovery{id, token, flags&1 != 0, flags&2 != 0, v.text(), v.text(), readList(v, v.number), flags&4 != 0}
 	})}
 	if v.bad || len(v.rest) > 0 {
 		return storedRecoveries{}, fmt.Errorf("sessions to recover: %w", atoll.ErrCorrupt)
@@ -86,7 +87,7 @@ func (f *FS) storeRecoveries(revoked *Client) error {
 	r := storedRecoveries{medium: f.opts.Medium, epoch: f.opts.Epoch}
 	for _, c := range f.recoveries.list {
 		s := c.session
-		r.list = append(r.list, storedRecovery{c.id, s.token.Load() * bit(c != revoked), c.HasLease(), s.diverged.Load(), s.owner, s.mountPoint, c.storedConflicts()})
+		r.list = append(r.list, storedRecovery{c.id, s.token.Load() * bit(c != revoked), c.HasLease(), s.diverged.Load(), s.owner, s.mountPoint, c.storedConflicts(), s.exclusive})
 	}
 	b := f.index.batch()
 	if len(r.list) == 0 || f.recoveries.hidden {
@@ -202,7 +203,7 @@ func (f *FS) loadRecoveries() error {
 }
 
 func (f *FS) attachCrashed(stored storedRecovery) *Client {
-	c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place, Journal: true}})
+	c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place, Exclusive: stored.exclusive, Journal: true}})
 	c.id = stored.id
 	c.shared.Store(true)
 	s := c.session

@@ -23,7 +23,7 @@ const (
 	MaxPause = 2 * time.Minute
 	// maxOutage is how long a session without the lease is kept while the file system cannot serve it.
 	maxOutage = 24 * time.Hour
-	// lockGrace is how long a parked session may keep others from a lock, while the file system is open.
+	// lockGrace is how long a parked or disconnected session may keep others from a lock, while the file system is open.
 	lockGrace = 30 * time.Second
 	// maxMissed bounds the changes, and the unlocks, that wait for one session.
 	maxMissed = 1 << 16
@@ -43,9 +43,11 @@ var errSuspended = fmt.Errorf("the mount with the lease is paused: %w", atoll.Er
 type SessionOptions struct {
 	// Owner is empty for an administrator. It must be the same when the session is resumed.
 	Owner string
-	// Place, unless empty, names the mount point. A new mount there takes the lease from a parked one
+	// Place, unless empty, names the mount point. A new mount there ends a parked or crashed one
 	// immediately.
 	Place string
+	// Exclusive keeps out other mounts, and other clients' changes once the client has the lease.
+	Exclusive bool
 	// Pause is called when the file system is about to close. It parks the client if it can, and
 	// returns within a few seconds.
 	Pause func()
@@ -66,6 +68,7 @@ type missedUnlock struct {
 type session struct {
 	recoverable
 	owner      string
+	exclusive  bool
 	mountPoint string                 // mountPoint is the mount point at which the session began.
 	recall     atomic.Pointer[func()] // recall is nil while the session is suspended.
 
@@ -91,7 +94,7 @@ func (c *Client) ID() uint64 { return c.id }
 
 // interpose puts a session between a new client and the others.
 func (c *Client) interpose(o SessionOptions) {
-	c.session = &session{owner: o.Owner, mountPoint: o.Place, place: o.Place, pause: o.Pause, notify: c.o.Notify, lock: c.o.Lock, missed: map[Change]struct{}{}}
+	c.session = &session{owner: o.Owner, exclusive: o.Exclusive, mountPoint: o.Place, place: o.Place, pause: o.Pause, notify: c.o.Notify, lock: c.o.Lock, missed: map[Change]struct{}{}}
 	c.session.journal, c.session.disconnect = o.Journal, o.Disconnect
 	c.o.Notify, c.o.Lock = c.notifyOrKeep, c.lockOrKeep
 	c.recall = func() {
@@ -407,11 +410,19 @@ func (f *FS) expireSessions(now time.Time) {
 			return false
 		}
 		age := min(now.Sub(time.Unix(0, lostAt)).Abs(), served)
-		// Programs on the mount with the lease do not report when they wait for a lock.
 		absent := min(age+time.Duration(c.session.silence.Load()), served)
 		late := absent > lockGrace && age > recoveryGrace
-		return age > MaxPause || late && f.clients.lessee.Load() != nil && len(c.Locked()) > 0
+		return age > MaxPause || late && c.locksWanted()
 	})
+}
+
+// locksWanted reports whether another client may be waiting for a lock of this one. Programs on a mount with the lease do
+// not say so.
+func (c *Client) locksWanted() bool {
+	c.f.locks.mu.Lock()
+	wanted := c.session.wanted
+	c.f.locks.mu.Unlock()
+	return wanted || c.f.clients.lessee.Load() != nil && len(c.Locked()) > 0
 }
 
 // pauseClients lets all clients park before the file system closes.

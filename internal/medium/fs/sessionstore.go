@@ -42,8 +42,8 @@ func (f *FS) follows(medium, epoch uint64) bool {
 //	version (1), medium, epoch in which it was written
 //	list of inodes without a name that may still get one (O_TMPFILE)
 //	list of sessions:
-//	  number, flags (1 has the lease, 2 has had company), when it was parked (Unix seconds),
-//	  owner (text), place (text)
+//	  number, flags (1 has the lease, 2 has had company, 4 is exclusive),
+//	  when it was parked (Unix seconds), owner (text), place (text)
 //	  list of held inodes: distance from the one before, count
 //	  list of locks, and list of others' unlocks that its kernel has missed:
 //	    inode, session, owner, open file, first byte, last byte, kind (0 none, 1 read,
@@ -63,6 +63,7 @@ type storedSession struct {
 	holds          []storedHold // holds is ordered by inode.
 	locks, unlocks []missedUnlock
 	missed         []Change
+	exclusive      bool
 }
 
 type storedHold struct{ ino, count uint64 }
@@ -86,7 +87,7 @@ func (r *storedSessions) encode() []byte {
 	put(r.temps...)
 	put(uint64(len(r.list)))
 	for _, s := range r.list {
-		put(s.id, bit(s.lease)|bit(s.shared)<<1, uint64(s.parked))
+		put(s.id, bit(s.lease)|bit(s.shared)<<1|bit(s.exclusive)<<2, uint64(s.parked))
 		text(s.owner)
 		text(s.place)
 		put(uint64(len(s.holds)))
@@ -154,9 +155,10 @@ func (v *varints) lock() missedUnlock {
 }
 
 func (v *varints) session() storedSession {
-	id, flags, last := v.number(), v.atMost(3), uint64(0)
+	id, flags, last := v.number(), v.atMost(7), uint64(0)
 	return storedSession{
-		id: id, lease: flags&1 != 0, shared: flags&2 != 0, parked: v.int64(), owner: v.text(), place: v.text(),
+		id: id, lease: flags&1 != 0, shared: flags&2 != 0, exclusive: flags&4 != 0,
+		parked: v.int64(), owner: v.text(), place: v.text(),
 		holds: readList(v, func() storedHold {
 			last += v.number()
 			return storedHold{last, v.number()}
@@ -205,7 +207,7 @@ func (f *FS) snapshotSessions() storedSessions {
 		s := c.session
 		stored := storedSession{
 			id: c.id, lease: c.HasLease(), shared: c.Shared(), parked: s.parked.Unix(), owner: s.owner, place: s.place,
-			holds: c.sortedHolds(), locks: locks[c],
+			holds: c.sortedHolds(), locks: locks[c], exclusive: s.exclusive,
 		}
 		s.missedMu.Lock()
 		stored.missed = slices.Collect(maps.Keys(s.missed))
@@ -327,7 +329,7 @@ func (f *FS) loadSessions() (temps []uint64, err error) {
 }
 
 func (f *FS) restoreSession(stored storedSession) {
-	c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place, Journal: true}})
+	c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place, Exclusive: stored.exclusive, Journal: true}})
 	c.id, c.session.parked, c.session.unlocks = stored.id, time.Unix(stored.parked, 0), stored.unlocks
 	if stored.shared {
 		c.shared.Store(true)

@@ -162,7 +162,11 @@ func buried(parent, ino uint64, name string) string {
 }
 
 // bury gives a file that is about to lose its last name one in the trash.
-func (f *FS) bury(parent uint64, name string) error {
+func (c *Client) bury(parent uint64, name string) error {
+	f := c.f
+	if c.excluded() {
+		return ErrExclusive
+	}
 	if keep, err := f.keeps(parent); !keep {
 		return err
 	}

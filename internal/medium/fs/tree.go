@@ -521,7 +521,7 @@ func (c *Client) Unlink(parent uint64, name string) error {
 // UnlinkUnchanged is Unlink, but returns ErrStale if the name has another inode, size or
 // modification time than in seen, which may be nil.
 func (c *Client) UnlinkUnchanged(parent uint64, name string, seen *Attr) error {
-	if err := c.f.bury(parent, name); err != nil {
+	if err := c.bury(parent, name); err != nil {
 		return err
 	}
 	return c.remove(parent, name, false, func(in *inode) error {
@@ -693,11 +693,16 @@ func (c *Client) renameLeaving(parent uint64, name string, newParent uint64, new
 	if err := checkName(newName); err != nil {
 		return err
 	}
+	if flags != RenameNoReplace {
+		if err := c.writeBeforeReplacing(parent, name, newParent, newName, flags == RenameExchange); err != nil {
+			return err
+		}
+	}
 	if flags == 0 && f.trash.keep.Load() != 0 {
 		a, err := f.trash.c.Lookup(parent, name)
 		if err == nil && !a.IsDir() && (parent != newParent || name != newName) {
 			if err = f.unprotected(parent, a.Ino); err == nil {
-				err = f.bury(newParent, newName)
+				err = c.bury(newParent, newName)
 			}
 		}
 		if err != nil {
