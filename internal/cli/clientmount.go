@@ -153,11 +153,9 @@ func (a *App) resumeMount(ctx context.Context, req *atollv1.MountRequest, paused
 	if a.nodeMount { // containers would keep a dead mount
 		paused.WaitFor(a.nodeTimeout)
 	}
-	ctx, cancel := context.WithDeadline(ctx, paused.Deadline())
-	defer cancel()
 	for err = fuse.ErrNotResumable; paused.Resumable(); {
 		err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
-			ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+			ctx, cancel := context.WithTimeout(ctx, min(a.Timeout, time.Until(paused.Deadline())))
 			defer cancel()
 			conn, _, err := a.dialMount(ctx, c, req)
 			if err == nil {
@@ -170,6 +168,9 @@ func (a *App) resumeMount(ctx context.Context, req *atollv1.MountRequest, paused
 			break
 		} else if denied { // the node's new password may be on its way
 			retry = redial
+		}
+		if !a.nodeMount { // The driver has a timeout of its own.
+			paused.OutwaitOutage(err)
 		}
 		select {
 		case <-signals:

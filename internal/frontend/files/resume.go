@@ -2,7 +2,6 @@ package files
 
 import (
 	"cmp"
-	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -106,8 +105,6 @@ func (f *Mounts) guard(m *fileMount, start func(*exec.Cmd, string) error) {
 func (f *Mounts) resume(m *fileMount, paused *fuse.Paused) (now *mounted, over bool) {
 	ctx, cancel := f.untilEnd(m)
 	defer cancel()
-	ctx, expire := context.WithDeadline(ctx, paused.Deadline())
-	defer expire()
 	err := fuse.ErrNotResumable
 	for backoff := retry.NewBackoff(firstResumeRetry, lastResumeRetry); paused.Resumable(); {
 		if now, err = f.attach(ctx, m, paused); err == nil {
@@ -117,6 +114,7 @@ func (f *Mounts) resume(m *fileMount, paused *fuse.Paused) (now *mounted, over b
 		if errors.Is(err, fuse.ErrNotResumable) || errors.Is(err, atoll.ErrNotExist) {
 			break
 		}
+		paused.OutwaitOutage(err)
 		m.set(nil, pausedState+": "+err.Error())
 		select {
 		case <-m.end:

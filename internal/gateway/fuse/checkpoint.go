@@ -155,7 +155,10 @@ func (s *responder) checkpoint(dirty bool) (*ticket, error) {
 	if c.Session == 0 {
 		return nil, nil
 	}
-	return &ticket{Format: ticketFormat, Root: r.root, Lease: !r.asks, Init: s.init, DirectMaps: r.directMaps, Checkpoint: &c, Version: r.f.ReadOnly()}, nil
+	return &ticket{
+		Format: ticketFormat, Root: r.root, Lease: !r.asks, Init: s.init, DirectMaps: r.directMaps,
+		Checkpoint: &c, Version: r.f.ReadOnly(), SafeCopies: r.asks,
+	}, nil
 }
 
 // checkpoint asks the relay's server for a checkpoint.

@@ -85,6 +85,22 @@ func (e *entry) request() []byte {
 	return unsafe.Slice((*byte)(unsafe.Add(unsafe.Pointer(e), unsafe.Sizeof(*e))), e.requestLen)
 }
 
+// applied returns an answered request without the data that a short write has left out.
+func (e *entry) applied() []byte {
+	p := e.request()
+	if opcode(p) != opWrite {
+		return p
+	}
+	written := binary.NativeEndian.Uint32(e.answer[replyHeader:])
+	if int(written) >= len(p)-writeHeaders {
+		return p
+	}
+	p = slices.Clone(p[:writeHeaders+written])
+	in := (*gofuse.WriteIn)(unsafe.Pointer(&p[0]))
+	in.Length, in.Size = uint32(len(p)), written
+	return p
+}
+
 // openRequest is a request whose answer the journal waits for.
 type openRequest struct {
 	op     uint32
@@ -367,13 +383,24 @@ func (j *journal) answered(r openRequest, answer []byte) {
 	if r.entry == nil {
 		return
 	}
-	// The change may have been made in part, or the kernel may have cached more of it than was.
-	if errno == unix.EIO || errno == unix.ETIMEDOUT || errno == unix.EINTR || len(answer) > len(r.entry.answer) ||
-		r.op == opWrite && (len(answer) < replyHeader+4 || binary.NativeEndian.Uint32(answer[replyHeader:]) != r.size) {
+	if len(answer) > len(r.entry.answer) || j.spoils(r, errno, answer) {
 		j.miss()
 	}
 	r.entry.answerLen, r.entry.answeredAt = uint32(copy(r.entry.answer[:], answer)), j.header.head.Load()
 	r.entry.state.Store(entryAnswered)
+}
+
+// spoils reports whether the answer to a change leaves the kernel with a state that a replay would not reproduce.
+func (j *journal) spoils(r openRequest, errno unix.Errno, answer []byte) bool {
+	unknown := errno == unix.EIO || errno == unix.ETIMEDOUT || errno == unix.EINTR
+	short := r.op == opWrite && (len(answer) < replyHeader+4 || binary.NativeEndian.Uint32(answer[replyHeader:]) != r.size)
+	if !unknown && !short {
+		return false
+	}
+	// A failed write or sync promises nothing, and a recovery drops the pages of a kernel without the lease.
+	t := j.state().Ticket
+	harmless := r.op == opWrite || r.op == opFsync || r.op == opFsyncDir
+	return !harmless || t == nil || t.Lease
 }
 
 // count notes that the kernel is about to hold a node once more. mu is held.

@@ -1,9 +1,11 @@
 package fuse
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -50,7 +52,8 @@ type ticket struct {
 
 	// The ticket of a journal has these in the place of Session, Locked, Waiters and Versions.
 	Checkpoint *fs.Checkpoint `json:"checkpoint,omitempty"`
-	Version    bool           `json:"version,omitempty"` // Version is set if a version is mounted.
+	Version    bool           `json:"version,omitempty"`    // Version is set if a version is mounted.
+	SafeCopies bool           `json:"safeCopies,omitempty"` // The primary makes a copy durable before its source changes.
 }
 
 // check rejects a ticket that no responder can have written.
@@ -168,6 +171,16 @@ func (p *Paused) Deadline() time.Time { return p.until }
 
 // WaitFor lets programs wait so long from now on, in this process.
 func (p *Paused) WaitFor(limit time.Duration) { p.until = time.Now().Add(limit) }
+
+// OutwaitOutage takes the error of a try to resume. While the cluster is unavailable, programs go on waiting, for as
+// long as the file system keeps the session.
+func (p *Paused) OutwaitOutage(err error) {
+	kinds := []error{atoll.ErrUnavailable, atoll.ErrUnreachable, atoll.ErrTimeout, context.DeadlineExceeded}
+	outage := slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
+	if outage && time.Since(p.since) < fs.MaxOutage {
+		p.WaitFor(fs.MaxPause)
+	}
+}
 
 // Cut ends the mount but leaves it in the tree, as Mount.Cut does.
 func (p *Paused) Cut() {

@@ -60,6 +60,8 @@ func (j *journal) plan() (list []*entry, exact bool) {
 			}
 		}
 	}
+	t := j.state().Ticket
+	safeCopies := t != nil && t.SafeCopies
 	for at, e := range j.all() {
 		p := e.request()
 		switch kind, node := kindOf(opcode(p), p), changedNode(p); {
@@ -71,7 +73,7 @@ func (j *journal) plan() (list []*entry, exact bool) {
 			kind == kindChanging && e.answeredAt <= max(allSynced, synced[node]):
 			continue
 		}
-		if opcode(p) == opCopyRange && changed[nodeID(p)] > at { // The source may be newer than what was copied.
+		if opcode(p) == opCopyRange && changed[nodeID(p)] > at && !safeCopies { // The source may be newer than what was copied.
 			return nil, false
 		}
 		list = append(list, e)
@@ -101,7 +103,7 @@ func (j *journal) replay(to replayer, f *fence) (locked []uint64, err error) {
 	}
 	for _, e := range list {
 		if e.state.Load() != entryAsked {
-			if _, err := to.replay(e.request(), e.answer[:e.answerLen]); err != nil {
+			if _, err := to.replay(e.applied(), e.answer[:e.answerLen]); err != nil {
 				return nil, err
 			}
 		}

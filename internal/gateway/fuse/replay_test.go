@@ -3,6 +3,7 @@ package fuse
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	iofs "io/fs"
@@ -11,6 +12,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -345,6 +347,45 @@ func TestReplayOfCopies(t *testing.T) {
 	}
 }
 
+// A mount without the lease keeps its copies, whatever becomes of their source.
+func TestCopiesOutliveTheirSource(t *testing.T) {
+	tiertest.Standard(t)
+	for _, line := range []string{"echo new 1<>a; sync a", "rm a", "cp a other"} {
+		for who := range 2 {
+			both := newPair(t)
+			shells := []*script{startScript(t, both[0].Dir()), startScript(t, both[1].Dir())}
+			for _, c := range both {
+				c.stopCheckpoints()
+				c.stopCheckpoints = func() {}
+			}
+			shells[0].says("echo old >a", "")
+			a, b, c := openFile(t, both[0].Dir()+"/a"), openFile(t, both[0].Dir()+"/b"), openFile(t, both[0].Dir()+"/c")
+			_, first := unix.CopyFileRange(a, nil, b, nil, 100, 0)
+			_, second := unix.CopyFileRange(b, new(int64), c, nil, 100, 0)
+			closeAll([]int{a, b, c})
+			no(t, errors.Join(first, second))
+			shells[who].says(line+"; touch d; sync d", "")
+			both.crash()
+			shells[1].says("cat b c", "old old")
+		}
+	}
+}
+
+// A mount without the lease is recovered after a write that was refused in part.
+func TestReplayOfFailedWrites(t *testing.T) {
+	j, nowhere := newJournal(), newDevice(endpoint{fd: -1}, 0)
+	defer j.close(false)
+	no(t, j.checkpoint(func(bool) (*ticket, error) { return &ticket{Checkpoint: &fs.Checkpoint{Session: 1, Token: 1}}, nil }, nil))
+	for id, answer := range map[uint64][]byte{2: replyTo(2, unix.ENOSPC, nil), 4: replyTo(4, 0, binary.NativeEndian.AppendUint64(nil, 3))} {
+		j.asked(slices.Concat(message(opWrite, id), make([]byte, writeHeaders-requestHeader), []byte("abcdef")))
+		j.answer(nowhere, answer, nil)
+	}
+	list, _ := j.plan()
+	if j.replayable() == nil || len(list) != 1 || string(list[0].applied()[writeHeaders:]) != "abc" {
+		t.Errorf("the ticket is %v, and %d writes are replayed; want only the three bytes that were taken", j.replayable(), len(list))
+	}
+}
+
 func openFile(t *testing.T, path string) int {
 	fd, err := unix.Open(path, unix.O_RDWR|unix.O_CREAT|unix.O_CLOEXEC, 0o600)
 	no(t, err)
@@ -388,7 +429,9 @@ func TestJournalGaps(t *testing.T) {
 	tiertest.Standard(t)
 	j, nowhere := newJournal(), newDevice(endpoint{fd: -1}, 0)
 	defer j.close(false)
-	ask := func(bool) (*ticket, error) { return &ticket{Checkpoint: &fs.Checkpoint{Session: 1}}, nil }
+	ask := func(bool) (*ticket, error) {
+		return &ticket{Lease: true, Checkpoint: &fs.Checkpoint{Session: 1, Token: 1}}, nil
+	}
 	id := uint64(0)
 	exchange := func(op uint32, body int, errno unix.Errno) {
 		id += 2

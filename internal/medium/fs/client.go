@@ -192,7 +192,7 @@ func (c *Client) Holding(ino uint64) bool {
 // held tells whether any client holds an inode, which is locked.
 func (f *FS) held(ino uint64) bool {
 	return slices.ContainsFunc(f.clients.all(), func(c *Client) bool {
-		return c.session != nil && c.session.holdsAll.Load() && (ino < f.first || c.replaying() != nil) || c.Holding(ino)
+		return c.session != nil && c.session.holdsAll.Load() && (ino < f.first || c.replaying() != nil) || c.Holding(ino) || c.hasCopied(ino)
 	})
 }
 

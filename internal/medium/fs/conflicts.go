@@ -43,6 +43,7 @@ type writer struct {
 	round     uint64            // round counts the checkpoints so far.
 	changed   map[uint64]uint64 // changed maps each inode to the round of its last change.
 	conflicts map[uint64]*conflict
+	copies    map[uint64]map[uint64]uint64 // copies maps a source and a destination to the round of the last copy.
 }
 
 // conflict is an inode that a session writes through.
@@ -66,7 +67,7 @@ func (c *Client) beginOn(inos ...uint64) error {
 	for i := 0; i < len(inos) && err == nil; i++ {
 		c.revokeLeases(LeaseKey{Ino: inos[i]})
 		c.noteChange(inos[i])
-		if err = c.resolveConflicts(inos[i], false); err == nil {
+		if err = c.resolveChange(inos[i]); err == nil {
 			err = c.dependOn(inos[i])
 		}
 	}
@@ -103,10 +104,32 @@ func (c *Client) resolveConflicts(ino uint64, own bool) error {
 		if o.id == c.id && !own || !o.sharesJournal() {
 			continue
 		}
-		for key, k := o.conflictOn(ino); k != nil; key, k = o.conflictOn(ino) {
-			if err := c.f.storeConflict(o, key, k); err != nil {
-				return err
-			}
+		if _, k := o.conflictOn(ino); k == nil {
+			continue
+		}
+		if err := o.excludeCopies(ino); err != nil { // A replay refuses a copy whose source is written through.
+			return err
+		}
+		if err := o.writeThrough(ino); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// resolveChange ensures that the client's change of an inode spoils no replay.
+func (c *Client) resolveChange(ino uint64) error {
+	if err := c.protectCopies(ino); err != nil {
+		return err
+	}
+	return c.resolveConflicts(ino, false)
+}
+
+// writeThrough stores a conflict on an inode, if the session's journal has that.
+func (c *Client) writeThrough(ino uint64) error {
+	for key, k := c.conflictOn(ino); k != nil; key, k = c.conflictOn(ino) {
+		if err := c.f.storeConflict(c, key, k); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -221,7 +244,7 @@ func (c *Client) Exclude(ino uint64) error {
 // journal could not repeat it.
 func (c *Client) Commit(ctx context.Context, ino uint64) error {
 	// Another session may have changed the inode since beginOn.
-	if err := c.resolveConflicts(ino, false); err != nil || !c.WritesThrough(ino) {
+	if err := c.resolveChange(ino); err != nil || !c.WritesThrough(ino) {
 		return err
 	}
 	return c.f.makeDurable(ctx, ino)
@@ -256,6 +279,7 @@ func (c *Client) join() error {
 func (c *Client) beginRound() error {
 	w, r := &c.session.writer, &c.f.recoveries
 	w.checkpointed.Store(true)
+	c.expireCopies(journalRounds)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	over := func(_ uint64, k *conflict) bool { return k.round+journalRounds <= w.round }
@@ -302,27 +326,21 @@ func (c *Client) repeatRound() {
 	for _, k := range w.conflicts {
 		k.round = w.round
 	}
+	for _, destinations := range w.copies {
+		for to := range destinations {
+			destinations[to] = w.round
+		}
+	}
 }
 
 // forgetJournal drops the changes and conflicts of a session whose journal will not be replayed.
 func (c *Client) forgetJournal() {
 	w, mu := &c.session.writer, &c.f.recoveries.conflicts
 	w.checkpointed.Store(false)
+	c.expireCopies(0)
 	mu.Lock()
 	defer mu.Unlock()
 	w.changed, w.conflicts = nil, nil
-}
-
-// noteSource prepares a copy from an inode, which a replay will read again.
-func (c *Client) noteSource(ino uint64) error {
-	if !c.sharesJournal() {
-		return nil
-	}
-	err := c.beginOn(ino)
-	if err == nil {
-		c.end()
-	}
-	return err
 }
 
 // dependOn is commitRead for an inode that the client's journal is about to need.

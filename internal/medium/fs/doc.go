@@ -60,13 +60,14 @@
 //	F13 In a bucket, one change stamp of a file stands for one content, also after a crash. So its
 //	    pages are never written in place.
 //	F14 In a bucket, an entry's key in byte order changes in the same batch as the entry.
+//	F15 A rename over an existing name enters the index after the data of the file that it moves.
 //
 // # Locks
 //
-// recoveries.replaying, FS.gate (reading), recoveries.mu, recoveries.conflicts, FS.moves, inodes' tokens and then inodes, both by ascending
+// recoveries.replaying, FS.gate (reading), recoveries.mu, FS.moves, inodes' tokens and then inodes, both by ascending
 // number, the counts of pages' users (until the batch is committed), then for memory
 // work: the allocator (which also reads the index), the dirty list,
-// the read leases, a client's holds, a shard of the inode cache.
+// the read leases, recoveries.conflicts, a client's holds, a shard of the inode cache.
 //
 // # What it does not do
 //

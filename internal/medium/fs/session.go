@@ -21,8 +21,8 @@ const (
 	// MaxPause is how long a mount usually waits to resume its session. The file system keeps the
 	// session twice as long, because the clocks of servers may differ.
 	MaxPause = 2 * time.Minute
-	// maxOutage is how long a session without the lease is kept while the file system cannot serve it.
-	maxOutage = 24 * time.Hour
+	// MaxOutage is how long a session without the lease is kept while the file system cannot serve it.
+	MaxOutage = 24 * time.Hour
 	// lockGrace is how long a parked or disconnected session may keep others from a lock, while the file system is open.
 	lockGrace = 30 * time.Second
 	// maxMissed bounds the changes, and the unlocks, that wait for one session.
@@ -399,7 +399,7 @@ func (f *FS) expireSessions(now time.Time) {
 	f.evict(func(c *Client) bool {
 		s := c.session
 		age := now.Sub(s.parked).Abs()
-		if age < maxOutage && !c.HasLease() {
+		if age < MaxOutage && !c.HasLease() {
 			age = min(age, served)
 		}
 		return age > 2*MaxPause || s.wanted && min(age, served) > lockGrace || s.overflow.Load()

@@ -150,7 +150,7 @@ func TestSessionOfAnotherState(t *testing.T) {
 // The time in which a file system was closed does not count against a session without the lease.
 func TestSessionOutlastsOutage(t *testing.T) {
 	r, o := newReopened(t), mountOptions(new([]Lock))
-	for outage, want := range map[time.Duration]error{time.Hour: nil, 2 * maxOutage: ErrNoSession} {
+	for outage, want := range map[time.Duration]error{time.Hour: nil, 2 * MaxOutage: ErrNoSession} {
 		c := r.Attach(o)
 		id := park(t, c)
 		r.locks.mu.Lock()

@@ -154,7 +154,7 @@ func (c *Client) Copy(ctx context.Context, from uint64, off int64, to uint64, ds
 	if a.Mode&typeMask == modeReg { // a copy within a file may make it longer
 		n = max(min(n, a.Size-off), 0)
 	}
-	if err := c.noteSource(from); err != nil {
+	if err := c.noteCopy(from, to); err != nil {
 		return 0, err
 	}
 	buf := host.Alloc(1 << 20)
