@@ -35,7 +35,6 @@ var knownBugs = []struct {
 	{"shortest-replica", []patch{{"internal/stream/core_recover.go", "if r.bugs.Shortest {", "if BUG {"}}},
 	{"silent-replica", []patch{{"internal/stream/core_recover.go", "|| r.bugs.DropSilent {", "|| BUG {"}}},
 	{"reused-key-stream", []patch{{"internal/crypt/cipher.go", "(c [aes.BlockSize]byte) {", "(c [aes.BlockSize]byte) { if BUG { s.Salt, s.Ordinal = 0, 0 }"}}},
-	{"stale-cache", []patch{{"internal/gateway/fuse/notice.go", "func (r *raw) invalidate(ch fs.Change) {", "func (r *raw) invalidate(ch fs.Change) { if BUG { return }"}}},
 	{"unrevoked-lease", []patch{{"internal/gateway/fuse/readleases.go", "if s.invalidateLease(ctx, l) {", "if BUG || s.invalidateLease(ctx, l) {"}}},
 	{"full-head", []patch{
 		{"internal/medium/head.go", "if lane == catalog.Shards && len(h.Sealed)", "if (BUG || lane == catalog.Shards) && len(h.Sealed)"},

@@ -19,7 +19,7 @@ var (
 	laterEpisodes = []func(*world){ // Those that stand twice are drawn twice as often.
 		(*world).storm, (*world).storm, (*world).failover, (*world).failover, (*world).loseDisk, (*world).loseDisk,
 		(*world).replaceDisk, (*world).loseCatalog, (*world).rot, (*world).rotAnywhere, (*world).crashOnFullDisks,
-		(*world).outliveLease, (*world).startEncrypting,
+		(*world).outliveLease, (*world).startEncrypting, (*world).crashOthers, (*world).mountExclusively,
 	}
 )
 

@@ -11,15 +11,17 @@ type fault struct {
 	strike func(m *machine, length time.Duration)
 }
 
+var (
+	killFault    = fault{"kill", func(m *machine, length time.Duration) { m.keepDown(m.kill, length) }}
+	powerFault   = fault{"power cut", powerCut}
+	restartFault = fault{"restart", func(m *machine, length time.Duration) { m.keepDown(m.terminate, length) }}
+)
+
 // outages take one whole machine away.
-var outages = []fault{
-	{"kill", func(m *machine, length time.Duration) { m.keepDown(m.kill, length) }},
-	{"power cut", powerCut},
-	{"isolation", isolate},
-}
+var outages = []fault{killFault, powerFault, {"isolation", isolate}}
 
 var faults = append([]fault{
-	{"restart", func(m *machine, length time.Duration) { m.keepDown(m.terminate, length) }},
+	restartFault,
 	{"blackout", everywhere(powerCut)},
 	{"broken link", func(m *machine, length time.Duration) {
 		other := pick(m.w, m.w.machines...)

@@ -4,11 +4,10 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
-
-	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 )
@@ -17,6 +16,7 @@ import (
 type mountPoint struct {
 	at          *machine
 	name, dir   string
+	flags       string
 	kernel      *kernel // kernel is the latest mount.
 	mustLast    *kernel // It is a finding if this mount is lost.
 	clients     int
@@ -41,22 +41,31 @@ func dialMount(ctx context.Context, at *machine, name string) (connection, error
 	}
 	here := filter(w.mountsOf(name), func(p *mountPoint) bool { return p.at == at })
 	if len(here) == 0 {
-		here = append(here, &mountPoint{at: at, name: name, dir: fmt.Sprintf("%s/%s.%d", workDir, name, w.nextID())})
-		w.must("create a mount point", os.Mkdir(here[0].dir, 0o700))
-		w.mountPoints = append(w.mountPoints, here[0])
+		here = append(here, at.newMountPoint(name))
 	}
 	p := here[0]
 	p.clients++
-	_, err := at.process.api.Mounts.Mount(ctx, &atollv1.MountRequest{Name: name, Dir: p.dir})
-	if err != nil {
+	if err := p.mount(ctx); err != nil {
 		_ = p.Close()
 		return nil, err
 	}
-	p.established = true
 	return p, nil
 }
 
-// Close sometimes unmounts, so that mounts of all ages meet the faults, with and without the cache lease.
+func (m *machine) newMountPoint(name string) *mountPoint {
+	p := &mountPoint{at: m, name: name, dir: fmt.Sprintf("%s/%s.%d", workDir, name, m.w.nextID())}
+	m.w.must("create a mount point", os.Mkdir(p.dir, 0o700))
+	m.w.mountPoints = append(m.w.mountPoints, p)
+	return p
+}
+
+func (p *mountPoint) mount(ctx context.Context) error {
+	_, err := p.at.process.api.Mounts.Mount(ctx, &atollv1.MountRequest{Name: p.name, Dir: p.dir, Flags: p.flags})
+	p.established = p.established || err == nil
+	return err
+}
+
+// Close sometimes unmounts, so that mounts of all ages meet the faults.
 func (p *mountPoint) Close() error {
 	p.clients--
 	keep := p.established && !strings.Contains(p.name, "@") && !p.at.w.oneIn(4)
@@ -89,29 +98,21 @@ func (w *world) unmountAll(name string) {
 	}
 }
 
-// hasLease reports whether the mount has the cache lease, with which the kernel keeps the locks.
-func (k *kernel) hasLease() bool { return k.flags&gofuse.CAP_POSIX_LOCKS == 0 }
-
 // noteLoss counts a mount that was given up, now that its server mounts again.
 func (p *mountPoint) noteLoss() {
 	w := p.at.w
 	w.logf("the mount on %v was lost", p)
-	switch {
-	case p.kernel.hasLease():
-		w.covered("mount with the lease lost")
-	case p.mustLast == p.kernel:
-		w.failf("the mount on %v is lost although only another machine has failed", p)
-	default:
-		w.covered("mount lost")
+	if p.mustLast == p.kernel {
+		w.failf("the mount on %v is lost although only other machines have failed", p)
 	}
+	w.covered("mount lost")
 }
 
-// expectMountsToLast demands, until end is called, that the present mounts get through the failure of another
-// machine. The manual exempts the mount with the lease, and has too many exceptions for faults that overlap.
-func (w *world) expectMountsToLast(media []*medium, failing *machine) (end func()) {
+// expectMountsToLast demands, until end is called, that the present mounts get through the failure of other machines.
+func (w *world) expectMountsToLast(media []*medium, failing ...*machine) (end func()) {
 	for _, m := range media {
 		for _, p := range w.mountsOf(m.name) {
-			if p.established && p.at != failing {
+			if p.established && !slices.Contains(failing, p.at) {
 				p.mustLast = p.kernel
 			}
 		}
