@@ -161,6 +161,9 @@ func TestDamagedTable(t *testing.T) {
 		if _, _, err := x.Get([]byte("counter")); !pebble.IsCorruptionError(err) || !errors.Is(x.Err(), atoll.ErrCorrupt) {
 			t.Errorf("read with %v, stopped with %v", err, x.Err())
 		}
+		if err := x.Check(); !errors.Is(err, atoll.ErrCorrupt) {
+			t.Errorf("checked with %v", err)
+		}
 		if err := x.Close(t.Context()); !errors.Is(err, atoll.ErrCorrupt) {
 			t.Errorf("closed with %v", err)
 		}

@@ -2,6 +2,7 @@ package pebblefs
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync/atomic"
@@ -255,15 +256,23 @@ func (x *Index) Close(ctx context.Context) error {
 	return nil
 }
 
-// Check compares the tables of files and of the index with themselves.
+// Check compares the tables of files and of the index with themselves. What it finds wrong is
+// ErrCorrupt, and a read that fails keeps its own kind.
 func (x *Index) Check() error {
 	if x.fs != nil {
 		if err := x.fs.Check(); err != nil {
 			return err
 		}
 	}
-	if err := x.DB.CheckLevels(nil); err != nil {
-		return fmt.Errorf("levels of the index: %w: %w", atoll.ErrCorrupt, err)
+	err := x.DB.CheckLevels(nil)
+	if err == nil {
+		return nil
 	}
-	return nil
+	// A failed read has a kind. What Pebble itself finds wrong has none.
+	for _, kind := range append(atoll.Kinds(), context.DeadlineExceeded, context.Canceled) {
+		if errors.Is(err, kind) {
+			return fmt.Errorf("levels of the index: %w", err)
+		}
+	}
+	return fmt.Errorf("levels of the index: %w: %w", atoll.ErrCorrupt, err)
 }
