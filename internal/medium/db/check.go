@@ -110,11 +110,10 @@ func (c *checker) collection(ctx context.Context, name []byte, w *row) error {
 			return nil
 		}
 		s := scoreKey(nil, w.id, Score(binary.BigEndian.Uint64(val)), key[9:])
-		_, closer, err := c.snap.Get(s)
-		if err != nil {
-			return fmt.Errorf("sorted set %q, member %q: no record of its score: %w", name, key[9:], err)
+		if err := c.has(s); err != nil {
+			return fmt.Errorf("sorted set %q, score of member %q: %w", name, key[9:], err)
 		}
-		return closer.Close()
+		return nil
 	})
 	if w.packed != nil { // whose own were counted when it was decoded
 		n += w.count
@@ -180,9 +179,9 @@ func (c *checker) named(ctx context.Context, id uint64, n *[2]int64, fn func(nam
 
 func (c *checker) expiries(ctx context.Context) error {
 	return c.each(ctx, []byte{prefixExpiry}, []byte{prefixExpiry + 1}, func(key, _ []byte) error {
-		val, closer, err := c.snap.Get(append([]byte{prefixRow}, key[9:]...))
+		val, closer, err := c.get(append([]byte{prefixRow}, key[9:]...))
 		if err != nil {
-			return fmt.Errorf("expiry of key %q, which is not there: %w", key[10:], err)
+			return fmt.Errorf("expiry of key %q: %w", key[10:], err)
 		}
 		defer closer.Close()
 		w, err := decodeRow(val)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -51,12 +52,19 @@ func (c *checker) fieldTimes(ctx context.Context, key []byte, w *row) error {
 	return nil
 }
 
+// get reads a record that must exist. Its value is valid until the closer is closed.
+func (c *checker) get(key []byte) ([]byte, io.Closer, error) {
+	val, closer, err := c.snap.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		err = fmt.Errorf("record %x is missing: %w", key, atoll.ErrCorrupt)
+	}
+	return val, closer, err
+}
+
 // has returns ErrCorrupt if the key has no record.
 func (c *checker) has(key []byte) error {
-	_, closer, err := c.snap.Get(key)
-	if errors.Is(err, pebble.ErrNotFound) {
-		return fmt.Errorf("record %x is missing: %w", key, atoll.ErrCorrupt)
-	} else if err != nil {
+	_, closer, err := c.get(key)
+	if err != nil {
 		return err
 	}
 	return closer.Close()
@@ -65,9 +73,9 @@ func (c *checker) has(key []byte) error {
 // fieldsDue compares the index of hashes with expiring fields with their rows.
 func (c *checker) fieldsDue(ctx context.Context) error {
 	return c.each(ctx, []byte{prefixFieldsDue}, []byte{prefixFieldsDue + 1}, func(key, _ []byte) error {
-		val, closer, err := c.snap.Get(append([]byte{prefixRow}, key[9:]...))
+		val, closer, err := c.get(append([]byte{prefixRow}, key[9:]...))
 		if err != nil {
-			return fmt.Errorf("expiring fields of key %q, which is not there: %w", key[10:], err)
+			return fmt.Errorf("expiring fields of key %q: %w", key[10:], err)
 		}
 		defer closer.Close()
 		w, err := decodeRow(val)
