@@ -45,7 +45,11 @@ func (b *versionsBench) mount(ctx context.Context) error {
 		targets = append(targets, r.mountTarget("three"+v.suffix, three, archive, atPrimary),
 			r.mountTarget("one"+v.suffix, v.layout(1, "--memory", r.serverMemory), archive, atPrimary),
 			treeRowsOnly(r.mountTarget("gateway"+v.suffix, three, archive, atPrimary, atGateway)),
+			treeRowsOnly(r.mountTarget("sole"+v.suffix, three, archive, atGateway)),
 			treeRowsOnly(r.mountTarget("client"+v.suffix, three, archive, atClient)))
+		if v.suffix == "" { // An earlier release has no exclusive mounts.
+			targets = append(targets, treeRowsOnly(r.mountTarget("exclusive", three, archive, exclusive)))
+		}
 	}
 	return r.measureAll(ctx, append(targets, treeRowsOnly(r.cephFSTarget(archive))))
 }

@@ -20,6 +20,7 @@ const (
 	atPrimary mountPlace = iota
 	atGateway            // The second server relays the mount.
 	atClient             // A process of its own relays the mount, as with --client.
+	exclusive            // The primary serves the mount, which is made with --exclusive.
 )
 
 // mountAt mounts a file system on a new directory.
@@ -38,6 +39,9 @@ func (r *comparison) mountAt(ctx context.Context, d *deployment, place mountPlac
 	}
 	// The server is killed first, so that it cannot finish a mount that was interrupted.
 	r.add(func() error { return errors.Join(s.kill(), detachMount(m.dir)) })
+	if place == exclusive {
+		return m, s.run(ctx, "mount", "--exclusive", medium, m.dir)
+	}
 	return m, s.run(ctx, "mount", medium, m.dir)
 }
 

@@ -156,7 +156,11 @@ func TestMountByFstab(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer file.Close()
+	// Another process keeps the file open. A child of this one would have to close it, and wait for the dead server.
+	user := exec.Command("sleep", "infinity")
+	user.Stdin = file
+	must(t, errors.Join(user.Start(), file.Close()))
+	defer func() { _, _ = user.Process.Kill(), user.Wait() }()
 	if r := s.try("umount", dir); r.code != 6 {
 		t.Errorf("unmounted with a file open: %d, %s", r.code, r.err)
 	}

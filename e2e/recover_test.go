@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -42,7 +43,7 @@ func needResend(t *testing.T) {
 	}
 }
 
-// Programs go on across a SIGKILL of the server, on its own mount and on a client's, and lose nothing.
+// Programs go on across a SIGKILL of the server, on its exclusive mount and on a client's, and lose nothing.
 func TestMountsOutliveCrash(t *testing.T) {
 	needRoot(t)
 	needResend(t)
@@ -52,7 +53,7 @@ func TestMountsOutliveCrash(t *testing.T) {
 	s.atoll("fs", "create", "own")
 	s.atoll("fs", "create", "far")
 	s.atoll("backup", "own@one")
-	dir, version := mountAt(s, "own", "m"), mountAt(s, "own@one", "version")
+	dir, version := mountAt(s, "own", "m", "--exclusive"), mountAt(s, "own@one", "version")
 	device := run(t, "stat", "-c", "%d", version)
 	all := []*resident{startResident(t, dir, "local"), startResident(t, mountAt(s, "far", "c", "--client"), "client")}
 	for range rounds(1, 30) {
@@ -70,11 +71,16 @@ func TestMountsOutliveCrash(t *testing.T) {
 	for _, r := range all {
 		allWork(t, "in the end", r)
 	}
+	for _, args := range [][]string{{"rm", "own:/turn"}, {"mount", "own", tempDir(t)}, {"mount", "own", tempDir(t), "--client"}} {
+		if r := s.try(args...); r.code == 0 || !strings.Contains(r.err, "has an exclusive mount") {
+			t.Errorf("%v beside an exclusive mount: %+v", args, r)
+		}
+	}
 	s.atoll("fs", "check", "own")
 	s.atoll("fs", "check", "far")
 }
 
-// Programs on two mounts go on when the primary dies and another server takes over, and when a server
+// Programs on three mounts go on when the primary dies and another server takes over, and when a server
 // that only relays a mount is killed.
 func TestMountOutlivesPrimary(t *testing.T) {
 	tiertest.Extended(t)
@@ -88,11 +94,46 @@ func TestMountOutlivesPrimary(t *testing.T) {
 	first.atoll("fs", "create", "files")
 	first.atoll("move", "files", "--to", primary.api(), "--force")
 	mountAt(primary, "files", "idle")
-	all := []*resident{startResident(t, mountAt(relay, "files", "m"), "one"), startResident(t, mountAt(first, "files", "m"), "two")}
+	all := []*resident{
+		startResident(t, mountAt(relay, "files", "m"), "one"), startResident(t, mountAt(first, "files", "m"), "two"),
+		startResident(t, mountAt(first, "files", "c", "--client"), "three"),
+	}
 	relay.kill()
 	relay.start()
 	allWork(t, "after a crash of a mount's server", all...)
 	primary.kill()
 	allWork(t, "after the death of the primary", all...)
 	first.atoll("fs", "check", "files")
+}
+
+// A mount outlives a server that is killed while the kernel writes back a mapping for an unlock.
+func TestKillDuringUnlock(t *testing.T) {
+	needRoot(t)
+	needResend(t)
+	need(t, "python3")
+	t.Parallel()
+	s := startServer(t)
+	s.atoll("fs", "create", "files")
+	mountAt(s, "files", "second") // A sole mount would not write back.
+	const program = `
+import fcntl, mmap, os, sys, threading
+f = open(sys.argv[1], "w+b")
+f.truncate(8 << 20)
+m = mmap.mmap(f.fileno(), 0)
+fcntl.flock(f, fcntl.LOCK_EX)
+m.write(b"x" * len(m))
+threading.Timer(0.01, os.kill, [int(sys.argv[2]), 9]).start()
+fcntl.flock(f, fcntl.LOCK_UN)
+os.fsync(f)
+print(f.read().count(b"x"))`
+	cmd := exec.CommandContext(t.Context(), "python3", "-c", program, mountAt(s, "files", "m")+"/file", strconv.Itoa(s.cmd.Process.Pid))
+	var out syncBuffer
+	cmd.Stdout, cmd.Stderr = &out, &out
+	must(t, cmd.Start())
+	eventually(t, "the server is dead", func() bool { return s.cmd.Process.Signal(syscall.Signal(0)) != nil })
+	<-s.done
+	s.start()
+	if err := cmd.Wait(); err != nil || out.String() != "8388608\n" {
+		t.Errorf("the program says %q, %v", out.String(), err)
+	}
 }

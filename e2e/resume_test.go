@@ -107,8 +107,7 @@ func allWork(t *testing.T, when string, all ...*resident) {
 	}
 }
 
-// Programs go on across a restart, on the server's own mount and on a client's. After a crash the
-// first gets errors, because its kernel has kept the locks of the second.
+// Programs that share files go on across a restart and a crash, on the server's own mount and on a client's.
 func TestMountsOutliveRestart(t *testing.T) {
 	needRoot(t)
 	need(t, "python3", "flock")
@@ -145,8 +144,8 @@ func TestMountsOutliveRestart(t *testing.T) {
 
 	s.kill()
 	s.start()
-	if all[0].ask() == "ok\n" {
-		t.Errorf("the program on %s has not noticed the crash", dir)
+	if canRecover() {
+		allWork(t, "after a crash", all...)
 	}
 	s.mountedAgain(dir)
 }
@@ -194,7 +193,7 @@ func TestMountsFollowFileSystem(t *testing.T) {
 	a, b := c.join("gateway"), c.join("gateway")
 	first.atoll("fs", "create", "files")
 	all := []*resident{
-		startResident(t, mountAt(a, "files", "m"), "lease"), startResident(t, mountAt(b, "files", "m"), "remote"),
+		startResident(t, mountAt(a, "files", "m"), "local"), startResident(t, mountAt(b, "files", "m"), "remote"),
 		startResident(t, mountAt(first, "files", "c", "--client"), "client"),
 	}
 	for range rounds(1, 5) {
@@ -263,4 +262,28 @@ func TestPostgresOutlivesRestarts(t *testing.T) {
 	if out := postgres(`psql -Atqc checkpoint -c "` + balanced + `"; grep -E 'ERROR|PANIC|FATAL' log || true`); out != "t" {
 		t.Errorf("the balances are equal, and the errors are: %s", out)
 	}
+}
+
+// A mount of release 0.3.0 has the cache lease. It keeps its files through an upgrade, and its locks hold against a new mount.
+func TestReleasedMountResumes(t *testing.T) {
+	tiertest.Extended(t)
+	needRoot(t)
+	need(t, "python3", "flock")
+	t.Parallel()
+	s := newServer(t)
+	s.program = programOf(t, releases(t)[2])
+	s.start()
+	s.atoll("fs", "create", "files")
+	old := startResident(t, mountAt(s, "files", "old"), "old")
+	s.stop()
+	s.program = atollPath
+	s.start()
+	old.works("after the upgrade")
+	if r := command(t, nil, "", "flock", "--nonblock", "--conflict-exit-code", "77", mountAt(s, "files", "new")+"/old/named", "true"); r.code != 77 {
+		t.Errorf("the old mount's file is not locked: %+v", r)
+	}
+	if r := s.try("mount", "--exclusive", "files", tempDir(t)); !strings.Contains(r.err, "finalize") {
+		t.Errorf("an exclusive mount before the upgrade is finalized: %+v", r)
+	}
+	old.works("beside a new mount")
 }

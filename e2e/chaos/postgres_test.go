@@ -52,7 +52,7 @@ func TestMountedPostgres(t *testing.T) {
 	d.must("initdb -A trust --no-sync -k -D . >/dev/null; " + start + "; pgbench -iq postgres 2>&1")
 	defer func() { _, _ = d.postgres("pg_ctl -m immediate -D . stop") }() // PostgreSQL still runs only after a failure.
 
-	finishSharers := d.startSharers(d.sharers()...)
+	finishSharers := d.startSharers(d.Servers[2], d.at)
 	var report string
 	ended := make(chan error, 1)
 	go func() {
@@ -80,8 +80,6 @@ func TestMountedPostgres(t *testing.T) {
 	d.atoll("umount", "--force", d.at.mountPoint())
 	must(t, errors.Join(d.Stop(), d.Crashes()))
 }
-
-func (d *postgresDrill) sharers() []*Server { return []*Server{d.Servers[2], d.at} }
 
 func (d *postgresDrill) atoll(args ...string) string {
 	d.t.Helper()
@@ -157,15 +155,11 @@ func (d *postgresDrill) round() {
 	}
 }
 
-// through runs a fault, and waits until the mounts are served, pgbench goes on and the cluster is healthy.
+// through runs a fault, and waits until pgbench goes on and the cluster is healthy.
 func (d *postgresDrill) through(what string, fault func()) {
 	const transactions = "psql -Atc 'select count(*) from pgbench_history'"
 	begun := time.Now()
 	fault()
-	for _, s := range d.sharers() { // A mount that the next fault keeps from recovering is given up.
-		_, err := shell(d.t.Context(), filepath.Join(s.Dir, sharedFiles), nil, "stat -f .")
-		must(d.t, err)
-	}
 	before := d.must(transactions)
 	_, err := rig.Eventually(d.t.Context(), servedLimit, "pgbench goes on after "+what, func(context.Context) error {
 		if d.must(transactions) == before || !strings.Contains(d.atoll("mount"), "(mounted") {

@@ -28,7 +28,7 @@ const (
 var registerMedia = []string{registerVolume, registerDatabase, registerFiles, registerQuiet}
 
 // Registers are one block, one key and one file, each with a writer and a reader at every server.
-// The file also has a reader on the mount with the cache lease. Readers never write, because a
+// The file also has a reader on a mount at the primary. Readers never write, because a
 // client that writes gets stuck at a deposed primary and never sees its stale answers.
 type Registers struct {
 	c       *Cluster
@@ -91,8 +91,7 @@ func (s *Server) acquire(ctx context.Context, media ...string) error {
 	return err
 }
 
-// Start begins a round with new registers at the given primary. It remounts the file system, since
-// only the first mount at a primary gets the cache lease.
+// Start begins a round with new registers at the given primary. It mounts the file system there.
 func (r *Registers) Start(ctx context.Context, primary *Server) error {
 	if r.primary != nil {
 		if _, err := r.primary.Atoll(ctx, "umount", "--force", r.mountPoint()); err != nil {

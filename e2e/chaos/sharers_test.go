@@ -34,12 +34,10 @@ func (d *postgresDrill) startSharers(at ...*Server) (finish func()) {
 		must(d.t, err)
 	}
 	d.atoll("fs", "create", sharedFiles, "--redundancy", "replicas=3")
-	first := d.Servers[0] // Its mount takes the cache lease, so that the others have none.
-	for _, s := range append([]*Server{first}, at...) {
+	for _, s := range at {
 		must(d.t, os.Mkdir(dir(s), 0o700))
 		run(s, "mount", sharedFiles, dir(s))
 	}
-	run(first, "umount", dir(first))
 	_, err := shell(ctx, dir(at[0]), nil, "echo 0 >counter")
 	must(d.t, err)
 	type outcome struct {

@@ -13,6 +13,7 @@ import sqlite3
 import sys
 import threading
 import time
+import zlib
 from collections.abc import Callable
 
 CLONE_NEWNS, MS_BIND, MS_REC, MS_PRIVATE, MNT_DETACH = 0x20000, 0x1000, 0x4000, 0x40000, 2
@@ -61,6 +62,37 @@ def change_names(n: int) -> None:
     os.rmdir(f"d{n}")
 
 
+def shared_steps(mount: str, name: str) -> list[Callable[[int], None]]:
+    """Return steps on files that the programs of all mounts use."""
+    top = os.open(mount, os.O_DIRECTORY)
+    counters = os.open("counters", os.O_CREAT | os.O_RDWR, dir_fd=top)
+    os.posix_fallocate(counters, 0, 4096)
+    counts, slot = memoryview(mmap.mmap(counters, 4096)).cast("I"), zlib.crc32(name.encode()) % 1024
+    tail = os.open("shared.log", os.O_CREAT, dir_fd=top)
+    unread = bytearray()
+    lines: dict[str, int] = {}
+
+    def count_in_mapping(n: int) -> None:
+        fcntl.flock(counters, fcntl.LOCK_EX)
+        assert counts[slot] == n, (counts[slot], n)
+        counts[slot] += 1
+        fcntl.flock(counters, fcntl.LOCK_UN)
+        time.sleep(0.02)
+
+    def follow_log(n: int) -> None:
+        writer = os.open("shared.log", os.O_WRONLY | os.O_APPEND, dir_fd=top)
+        os.write(writer, f"{name} {n}\n".encode())
+        os.close(writer)
+        *whole, unread[:] = (unread + os.read(tail, 1 << 20)).split(b"\n")
+        for line in whole:
+            author, _, number = line.decode().partition(" ")
+            assert number == str(lines.get(author, 0)), (line, lines)
+            lines[author] = int(number) + 1
+        time.sleep(0.05)
+
+    return [count_in_mapping, follow_log]
+
+
 def main() -> None:
     mount, name, bind = sys.argv[1:]
     os.mkdir(f"{mount}/{name}")
@@ -82,6 +114,7 @@ def main() -> None:
         "pragma synchronous=off",
         f"create table {name} as select 0 as n",
     )
+    steps = shared_steps(mount, name)
     enter_namespace(f"{mount}/{name}", bind)
     os.chdir(bind)
     named, unlinked, log = (
@@ -105,7 +138,7 @@ def main() -> None:
     def count(n: int) -> None:
         assert in_turn(f"update {name} set n = n + 1", f"select n from {name}") == [(n + 1,)]
 
-    workers = [Worker(step) for step in (change_names, append, count)]
+    workers = [Worker(step) for step in (change_names, append, count, *steps)]
     before = b""
     for n, _ in enumerate(sys.stdin):
         now = bytes([n + 1]) * 5000

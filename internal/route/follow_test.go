@@ -212,11 +212,10 @@ func TestFileSystemFollowsMount(t *testing.T) {
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
 		t.Skip("needs root and /dev/fuse")
 	}
-	leased, idle, busy := clienttest.MountPoint(t), clienttest.MountPoint(t), clienttest.MountPoint(t)
+	idle, busy := clienttest.MountPoint(t), clienttest.MountPoint(t)
 	first, second := followingPair(t)
 	succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
 	_, release := clienttest.Hold(t, first, "files")
-	clienttest.Mount(t, first, "files", "", leased)
 	clienttest.Mount(t, first, "files", "", idle)
 	dir, renamed := filepath.Join(idle, "dir"), filepath.Join(idle, "renamed")
 	clienttest.NoError(t, os.Mkdir(dir, 0o700))
@@ -226,14 +225,8 @@ func TestFileSystemFollowsMount(t *testing.T) {
 	defer f.Close()
 	clienttest.NoError(t, syscall.Flock(int(f.Fd()), syscall.LOCK_EX))
 
-	// Neither following nor balancing, which moves without force, leaves the mount with the lease.
 	release()
-	want(t, handOver(t, "files", first, second), atoll.ErrBusy)
-	_, err = first.Control().MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: "files", To: second.APIAddr()})
-	want(t, err, atoll.ErrBusy)
-
 	clienttest.NoError(t, os.Rename(dir, renamed))
-	succeeds(t)(first.Control().UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: leased}))
 	want(t, handOver(t, "files", first, second), atoll.ErrBusy) // The second mount could not resume.
 	clienttest.NoError(t, os.Rename(renamed, dir))
 
@@ -257,6 +250,21 @@ func TestFileSystemFollowsMount(t *testing.T) {
 	if got, err := os.ReadFile(other.Name()); err != nil || !bytes.Equal(got, last) {
 		t.Errorf("the other mount reads %q, want %q: %v", got, last, err)
 	}
+}
+
+// Neither following nor balancing, which moves without force, leaves a mount with the cache lease.
+func TestExclusiveMountKeepsFileSystem(t *testing.T) {
+	tiertest.Extended(t)
+	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
+		t.Skip("needs root and /dev/fuse")
+	}
+	dir := clienttest.MountPoint(t)
+	first, second := followingPair(t)
+	succeeds(t)(first.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
+	succeeds(t)(first.Control().MountFiles(t.Context(), &atollv1.MountRequest{Name: "files", Dir: dir, Flags: fuse.OptionExclusive}))
+	want(t, handOver(t, "files", first, second), atoll.ErrBusy)
+	_, err := first.Control().MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: "files", To: second.APIAddr()})
+	want(t, err, atoll.ErrBusy)
 }
 
 // The mount is made as "atoll mount --client" makes it.

@@ -51,6 +51,9 @@ func newDevice(e endpoint, size int) *device {
 	d.buffers.New = func() any {
 		const page = 4096
 		buf := make([]byte, page+size)[page-writeHeaders:] // Data are copied fastest from the start of a page.
+		if e.simulated == nil {
+			clear(buf) // A process that is being killed gets no new pages, and the kernel would fail the request that it is reading.
+		}
 		return &buf
 	}
 	return d

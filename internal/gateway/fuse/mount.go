@@ -198,6 +198,7 @@ func (m *Mount) serve(s *responder, from *ticket) {
 			m.dev.write(answer, nil)
 			return
 		}
+		defer s.raw.pages.arrived(p)()
 		m.journal.asked(p)
 		s.handle(p)
 	}

@@ -1,6 +1,9 @@
 package fuse
 
 import (
+	"sync"
+	"unsafe"
+
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 )
@@ -18,9 +21,11 @@ type pageCache struct {
 	uncached recentNodes[*invalidation]
 	// sharedLogs has the files at whose end an append of this mount has found another client's change.
 	sharedLogs recentNodes[bool]
+	// writebacks maps an *invalidation for each running write of mapped pages to its node.
+	writebacks sync.Map
 }
 
-// invalidation is a notice about a file's pages from an offset on.
+// invalidation is a notice about a file's pages from an offset on, or a write that such a notice may have to wait for.
 type invalidation struct {
 	from   int64
 	done   chan struct{}
@@ -49,11 +54,39 @@ func (p *pageCache) cached(node uint64) {
 	}
 }
 
-// publish returns when the kernel has written back its changes of a file.
-func (p *pageCache) publish(node uint64) gofuse.Status { return p.await(p.begin(node, 0)) }
+// arrived is called with each request, in the kernel's order, and the function that it returns after the answer.
+func (p *pageCache) arrived(request []byte) (answered func()) {
+	isWrite := opcode(request) == opWrite && len(request) >= writeHeaders
+	if p == nil || !isWrite || (*gofuse.WriteIn)(unsafe.Pointer(&request[0])).WriteFlags&gofuse.WRITE_CACHE == 0 {
+		return func() {}
+	}
+	write := &invalidation{done: make(chan struct{})}
+	p.writebacks.Store(write, nodeID(request))
+	return func() {
+		p.writebacks.Delete(write)
+		close(write.done)
+	}
+}
+
+// publish returns when the kernel has written back its changes of a file. In Linux 6.12, a notice does not wait for
+// the pages that were on their way already, as after munmap(2).
+func (p *pageCache) publish(node uint64) gofuse.Status {
+	status := p.await(p.begin(node, 0))
+	for write, written := range p.writebacks.Range {
+		if written == node && status.Ok() {
+			status = p.await(write.(*invalidation))
+		}
+	}
+	return status
+}
 
 // refresh returns when the kernel has no pages of a file from before other clients' changes.
-func (p *pageCache) refresh(node uint64) gofuse.Status { return p.invalidate(&p.current, node, 0) }
+func (p *pageCache) refresh(node uint64) gofuse.Status {
+	if r := p.s.raw; !r.c.Diverged() && isClosed(r.notices.caughtUp) {
+		return gofuse.OK
+	}
+	return p.invalidate(&p.current, node, 0)
+}
 
 // dropFrom returns when the kernel has no pages of a file, from an offset on, that it has read before the call.
 func (p *pageCache) dropFrom(node uint64, from int64) gofuse.Status {

@@ -177,7 +177,7 @@ func (p *Paused) WaitFor(limit time.Duration) { p.until = time.Now().Add(limit) 
 func (p *Paused) OutwaitOutage(err error) {
 	kinds := []error{atoll.ErrUnavailable, atoll.ErrUnreachable, atoll.ErrTimeout, context.DeadlineExceeded}
 	outage := slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
-	if outage && time.Since(p.since) < fs.MaxOutage {
+	if outage && !p.ticket.Lease && time.Since(p.since) < fs.MaxOutage {
 		p.WaitFor(fs.MaxPause)
 	}
 }

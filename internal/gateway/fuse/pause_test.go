@@ -249,7 +249,7 @@ func TestResumeInVersion(t *testing.T) {
 	p := &primary{t: t, f: h.raw.f}
 	m := p.mount(false, Options{Versions: &Versions{List: h.list, Find: h.find, Open: h.open}})
 	s := startScript(t, m.Dir())
-	s.says("cd .versions/monday/d", "")
+	s.says("cd .versions/monday/d; exec 3<a; flock -s 3", "")
 	m.pause()
 	no(t, m.resume(false))
 	s.says("cat ../../tuesday/d/a; echo; cat a", "new old")

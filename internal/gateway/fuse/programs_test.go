@@ -46,22 +46,52 @@ print(maps[-1][0])`)
 	}
 }
 
-// A reader that locks keeps its cached pages while nobody changes the file.
-func TestSharedLockKeepsPages(t *testing.T) {
-	m := newPrimary(t).mountCounted(t, false, Options{})
-	shell(t, m.Dir(), "echo 1 >a; flock -s a cat a; cat a")
-	m.count(func() { shell(t, m.Dir(), "flock -s a cat a") })
-	if n := m.requests[opRead].Load(); n != 0 {
-		t.Errorf("the file was read %d times", n)
+// A lock leaves the cached pages of a sole mount, and those of a reader while nobody changes the file.
+func TestLocksKeepPages(t *testing.T) {
+	p := newPrimary(t)
+	m := p.mountCounted(t, false, Options{})
+	keepsPages := func(line string) {
+		shell(t, m.Dir(), line+"; cat a")
+		m.count(func() { shell(t, m.Dir(), line) })
+		if n := m.requests[opRead].Load(); n != 0 {
+			t.Errorf("%q reads the file %d times", line, n)
+		}
 	}
+	shell(t, m.Dir(), "echo 1 >a")
+	keepsPages("exec 3<a; flock 3; flock -u 3; cat a")
+	shell(t, p.mount(false, Options{}).Dir(), "mv a b; echo 2 >a")
+	keepsPages("flock -s a cat a")
+}
+
+// What a sole mount has changed in a mapping under a lock is written back when a second mount comes.
+func TestSecondMountGetsMappedChanges(t *testing.T) {
+	p := newPrimary(t)
+	s := startScript(t, p.mount(false, Options{}).Dir())
+	s.says("echo a >file; "+python(t, `
+import fcntl, mmap, sys
+f = open("file", "r+b")
+m = mmap.mmap(f.fileno(), 1)
+fcntl.flock(f, fcntl.LOCK_EX)
+m[0] = 7
+fcntl.flock(f, fcntl.LOCK_UN)
+print("$", flush=True)
+sys.stdin.read()`), "")
+	dir := p.mount(true, Options{}).Dir()
+	eventually(t, func() error { // The kernel by itself would take 30 s.
+		if got, err := os.ReadFile(dir + "/file"); string(got) != "\a\n" {
+			return fmt.Errorf("the second mount reads %q, %v", got, err)
+		}
+		return nil
+	})
 }
 
 // More first locks at once than a plain user has slots do not keep the kernel's confirmations out.
 func TestManyLocksOfRemoteUser(t *testing.T) {
-	dir := newPrimary(t).mount(true, Options{RemoteUser: &RemoteUser{}}).Dir()
+	dirs := threeMounts(t)
+	no(t, putByte(dirs[0]+"/other", 0))
 	var files []int
 	for n := range 3 * maxUserRequests {
-		files = append(files, opened(t, numbered(dir, n)))
+		files = append(files, opened(t, numbered(dirs[2], n)))
 	}
 	defer closeAll(files)
 	onEach(t, make([]string, len(files)), 1, func(_ string, n, _ int) error { return unix.Flock(files[n], unix.LOCK_EX) })

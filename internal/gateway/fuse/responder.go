@@ -334,9 +334,6 @@ func (s *responder) park() (*ticket, error) {
 	if r.life.Err() != nil {
 		return nil, fmt.Errorf("requests or notices did not finish: %w", atoll.ErrTimeout)
 	}
-	if r.past != nil && r.past.hasLocks() {
-		return nil, fmt.Errorf("locks in a version cannot be kept: %w", atoll.ErrBusy)
-	}
 	locked, uncached := r.c.Locked(), !r.c.HasReadLeases()
 	id, from, err := r.c.ParkRecoverable(r.notices.untold())
 	if err != nil {

@@ -162,10 +162,12 @@ func (c *remote) dispatch(p []byte) error {
 		c.responder.handle(p)
 		return nil
 	}
+	answered := c.responder.raw.pages.arrived(p)
 	if usuallyQuick(p) {
 		c.requests.Add(1)
 		ran, err := c.watchdog.run(func() { c.responder.handle(p) })
 		if c.requests.Done(); ran {
+			answered()
 			return err
 		}
 	}
@@ -173,6 +175,7 @@ func (c *remote) dispatch(p []byte) error {
 	copy(buf.Bytes(), p)
 	c.requests.Go(func() {
 		c.responder.handle(buf.Bytes())
+		answered()
 		buf.Release()
 	})
 	return nil

@@ -38,7 +38,7 @@ func (m *Mount) Guard(holder *exec.Cmd, socket string) error {
 // Guard is Mount.Guard for a mount that is to be resumed.
 func (p *Paused) Guard(holder *exec.Cmd, socket string) error {
 	j := p.journal
-	if !j.active() || j.standby != nil && !isClosed(j.standby.exited) {
+	if j == nil || j.standby != nil && !isClosed(j.standby.exited) {
 		return nil
 	}
 	j.stopStandby()

@@ -17,7 +17,7 @@ func (u *Usage) Resumable() bool {
 	if s == nil || c != nil && !c.ready.Load() {
 		return false
 	}
-	return (s.raw.past == nil || !s.raw.past.hasLocks()) && s.raw.f.SessionsPortable()
+	return s.raw.f.SessionsPortable()
 }
 
 // HasLocalLease reports whether the mount has the cache lease and belongs to the primary's own process.

@@ -228,13 +228,6 @@ func (p *past) restoreLost(holds map[uint64]uint64) {
 	}
 }
 
-// hasLocks reports whether programs have locks in an open version.
-func (p *past) hasLocks() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.open, func(s *slot) bool { return len(s.raw.c.Locked()) > 0 })
-}
-
 // forgotten notes that the kernel has forgotten a node of a version, n times.
 func (p *past) forgotten(node, n uint64) {
 	p.mu.Lock()

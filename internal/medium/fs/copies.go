@@ -1,6 +1,9 @@
 package fs
 
-import "maps"
+import (
+	"maps"
+	"slices"
+)
 
 // A replay repeats a copy from whatever its source then holds. So while a copy is in a session's journal, its source
 // is not deleted, and the session begins to write the destination through before the source changes.
@@ -54,7 +57,7 @@ func (c *Client) protectCopies(ino uint64) error {
 // excludeCopies keeps the session from replaying its copies of an inode, and the copies of those.
 func (c *Client) excludeCopies(ino uint64) error {
 	list := c.copiesOf(ino)
-	for _, copied := range list {
+	for _, copied := range slices.Backward(list) { // A replay refuses a copy whose source alone is written through.
 		if err := c.writeThrough(copied.to); err != nil {
 			return err
 		}

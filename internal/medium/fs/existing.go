@@ -57,8 +57,14 @@ func surelyPermitted(dir, file *Attr, u User, want uint32) bool {
 	const sticky = 0o1000
 	plain := file.Mode&(typeMask|SetIDBits) == modeReg
 	protected := dir.Mode&sticky != 0 && file.UID != u.UID // Linux may refuse this by fs.protected_regular.
-	member := User{UID: u.UID, GID: file.GID}
-	return plain && !protected && file.Access(u, want) == nil && file.Access(member, want) == nil
+	granted := file.Mode & (file.Mode >> 3)                // Root counts as any user, since it may lack its capabilities.
+	switch {
+	case u.UID == file.UID:
+		granted = file.Mode >> 6
+	case u.GID == file.GID:
+		granted = file.Mode >> 3
+	}
+	return plain && !protected && granted&want == want
 }
 
 // truncateUnrecorded empties a file for a request that a replay would not repeat.

@@ -77,16 +77,6 @@ func (c *Client) Lock(ctx context.Context, ino uint64, l Lock, wait <-chan struc
 	return c.awaitLock(ctx, ino, l, wait)
 }
 
-// MustPublish reports whether a request ends a write lock of its holder, so that what the holder has changed in
-// mappings has to reach the file system first. A WAL index is exempt, since no other mount can use it meanwhile.
-func (c *Client) MustPublish(ino uint64, l Lock) bool {
-	t, h := &c.f.locks, heldLock{LockHolder{c, l.Owner, l.Flock}, l}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	writes := slices.ContainsFunc(t.heldIn(ino, h), func(part Lock) bool { return part.Kind == WriteLock })
-	return writes && l.Kind != WriteLock && !slices.ContainsFunc(t.files[ino], t.usesWALIndex)
-}
-
 func (c *Client) attemptLock(ino uint64, l Lock) (changed <-chan struct{}, err error) {
 	if l.Kind != Unlock {
 		if err := c.awaitCrashed(); err != nil {

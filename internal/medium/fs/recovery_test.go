@@ -188,6 +188,23 @@ func TestAbandonedLocksAreFreed(t *testing.T) {
 	}
 }
 
+// A mount that has only lost its connection keeps its locks for as long as a paused one, and delays no others.
+func TestDisconnectedMountKeepsLocks(t *testing.T) {
+	r := newReopened(t)
+	c, other := r.Attach(journalOptions()), r.Attach(ClientOptions{})
+	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
+	checkpoint(t, c)
+	c.Abandon()
+	late := time.Now().Add(2*lockGrace - time.Second)
+	no(t, other.Lock(t.Context(), Root+1, wholeFile, nil))
+	r.expireSessions(late)
+	if err := other.Lock(t.Context(), Root, wholeFile, nil); err != ErrLocked {
+		t.Errorf("a lock that nobody has wanted so far: %v", err)
+	}
+	r.expireSessions(late)
+	no(t, other.Lock(t.Context(), Root, wholeFile, nil))
+}
+
 // A client that only waits for a lock does not revoke its holder's token.
 func TestWaiterRevokesNothing(t *testing.T) {
 	r := newReopened(t)
@@ -228,6 +245,12 @@ func TestGoldenRecoveries(t *testing.T) {
 	if got, err := decodeRecoveries(want.encode()); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("read %+v, %v", got, err)
 	}
+}
+
+func TestGoldenExclusiveSession(t *testing.T) {
+	crashed := storedRecoveries{7, 300, []storedRecovery{{id: 2, token: 99, lease: true, exclusive: true}}}
+	parked := storedSessions{medium: 7, epoch: 300, list: []storedSession{{id: 2, lease: true, exclusive: true}}}
+	golden(t, "v1.exclusive", append(crashed.encode(), parked.encode()...))
 }
 
 func FuzzRecoveries(f *testing.F) {

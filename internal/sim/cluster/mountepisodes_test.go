@@ -1,13 +1,10 @@
 package cluster
 
 import (
-	"context"
 	"errors"
-	"os"
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
@@ -52,12 +49,10 @@ func (w *world) mountExclusively() {
 		w.within(w.plan.recovery, "all servers start", w.allServe)
 	}
 	m.checkMounts()
-	dir := p.dir + ".second"
-	w.must("create a mount point", os.Mkdir(dir, 0o700))
+	second := pick(w, w.gateways()...).newMountPoint(m.name)
+	second.retired = true
 	w.within(statusLag, "the refusal of a second mount", func() error {
-		ctx, cancel := context.WithTimeout(w.ctx, requestLimit)
-		defer cancel()
-		_, err := pick(w, w.gateways()...).process.api.Mounts.Mount(ctx, &atollv1.MountRequest{Name: m.name, Dir: dir})
+		err := second.mount(w.ctx)
 		if err == nil {
 			w.failf("%s is mounted beside its exclusive mount", m.name)
 		}
