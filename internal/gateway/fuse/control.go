@@ -19,6 +19,7 @@ import (
 // relay that sends no hello gets none.
 //
 //	relay: hello             after INIT: I can pause
+//	server: refused          in the place of INIT's answer, if this mount or another is exclusive
 //	relay: resume, ticket    in the place of INIT
 //	server: resumed          or refused; if it is to be tried again, the connection ends
 //	relay: pause             asks for what follows, which the server may also begin

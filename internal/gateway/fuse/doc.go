@@ -1,17 +1,17 @@
 // Package fuse mounts file systems: the kernel's requests become calls on package
 // medium/fs.
 //
-// The server that owns the file system answers all its mounts. The first one on its
-// machine has the lease, so that kernel may cache names, attributes, data and directories,
-// for a second at a time (expiry.go), and what others change (another
-// mount, HTTP) is taken from its caches by a notice, before their call returns. Files
-// are opened and closed without a request: an inode that loses its last name stays
-// until the kernel forgets it. The kernels of all other mounts cache the names and
-// attributes that nobody else is changing (readleases.go), and keep data while the time of their file stays.
+// The primary answers all mounts of a file system, and decides on their locks. Their kernels
+// cache the names and attributes that nobody else is changing (readleases.go), and keep data while
+// the time of their file stays. Locks and appends need more than that (pages.go, appends.go). An
+// inode that loses its last name stays until the kernel forgets it. Rights are checked by the
+// kernel (default_permissions), ACLs included.
 //
-// Rights are checked by the kernel (default_permissions), ACLs included. Locks of
-// programs on the mount with the lease are its kernel's own; those of others are taken
-// there for them, so that all hold against one another.
+// An exclusive mount, and a local one of a version, has the lease instead. Its kernel caches
+// everything for a second at a time (expiry.go), and opens, closes and locks files without a
+// request. A mount that release 0.3.0 or earlier has made may have the lease beside other clients.
+// Their changes are taken from its caches by a notice before their call returns, and their locks
+// are taken there for them (locks.go).
 //
 // A mount can pause, and resume at another server or in another process (pause.go,
 // holder.go). After a crash it replays its journal there (journal.go, checkpoint.go, replay.go,
