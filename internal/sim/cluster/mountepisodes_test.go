@@ -26,6 +26,7 @@ func (w *world) crashOthers() {
 		}
 	})
 	w.within(w.plan.recovery, "all servers start", w.allServe)
+	concurrently(w.media, (*medium).pause)
 	concurrently(w.media, (*medium).checkMounts)
 }
 
