@@ -56,6 +56,8 @@ func (r *Registers) judge(medium string, all []op) error {
 	model := register
 	if medium == registerFiles || medium == registerQuiet {
 		model = fileRegister
+	} else {
+		postponeUnknown(all)
 	}
 	read := map[uint64]bool{}
 	for _, o := range all {
@@ -73,6 +75,23 @@ func (r *Registers) judge(medium string, all []op) error {
 	}
 	all = slices.DeleteFunc(all, func(o op) bool { return o.call > explained+int64(readPause) })
 	return wrongf("%s: no order explains the history from %s on (%s):\n%s", medium, r.clock(explained), result, story(all))
+}
+
+// postponeUnknown lets each write of unknown outcome begin with the first read of its value. In a plain register
+// nothing can come between the two, and the search would otherwise try every subset of such writes at every step.
+func postponeUnknown(all []op) {
+	firstRead := map[uint64]int64{}
+	for _, o := range all {
+		at, seen := firstRead[o.stamp]
+		if !o.write && (!seen || o.call < at) {
+			firstRead[o.stamp] = o.call
+		}
+	}
+	for i, o := range all {
+		if o.unknown() {
+			all[i].call = max(o.call, firstRead[o.stamp])
+		}
+	}
 }
 
 // staleReads finds reads of a value that an acknowledged write had replaced. Porcupine would

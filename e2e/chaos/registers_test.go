@@ -19,6 +19,7 @@ func TestJudgeRegisters(t *testing.T) {
 		{"never written", []op{read(9, 3, 4)}, true, true},
 		{"unacknowledged and late", []op{write(2, 3, openEnd), write(3, 4, 5), read(2, 6, 7)}, false, false},
 		{"unacknowledged, read and lost", []op{write(2, 3, openEnd), read(2, 4, 5), read(1, 6, 7)}, true, false},
+		{"unacknowledged and read too early", []op{read(2, 3, 4), write(2, 5, openEnd)}, true, true},
 		{"lost and back", []op{write(2, 3, openEnd), read(2, 4, 5), read(1, 6, 7), read(2, 8, 9)}, true, true},
 		{"unacknowledged and stale", []op{write(2, 3, openEnd), read(2, 4, 5), write(3, 6, 7), read(2, 8, 9)}, true, true},
 	} {
@@ -28,6 +29,16 @@ func TestJudgeRegisters(t *testing.T) {
 			judged(t, medium+": "+c.what, err, wrong)
 		}
 	}
+}
+
+// A full cluster leaves many writes without an answer, which take effect much later.
+func TestJudgeManyLateWrites(t *testing.T) {
+	ops := []op{{0, true, 1, 100, 101}, {0, false, 1, 102, 103}}
+	for i := range int64(50) {
+		ops = append(ops, op{0, true, uint64(2 + i), i, openEnd}, op{0, false, uint64(2 + i), 200 + 2*i, 201 + 2*i})
+	}
+	_, err := (&Registers{clients: []*registerClient{{medium: registerDatabase, ops: ops}}}).Judge()
+	judged(t, "late writes", err, false)
 }
 
 func TestJudgeStatus(t *testing.T) {
