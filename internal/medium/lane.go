@@ -136,7 +136,7 @@ func (m *Medium) Roll(ctx context.Context, id catalog.Lane) error {
 // call lies before it, on stable storage. It appends a record of its own to find
 // out, so it takes as long as an append; when that fails the mark is zero and
 // Checkpoint refuses it. Without appends since the last checkpoint it is the
-// mark of that.
+// mark of that, moved past the segments that have been sealed.
 //
 // The kind then waits until every record below Seq has its effect on the state,
 // and takes the root for Checkpoint from that state; it is simplest to let no
@@ -216,19 +216,20 @@ func (m *Medium) restingMark(ctx context.Context, mark *Mark) (open bool, err er
 	return false, nil
 }
 
-// pastMark moves a mark past the segment that it is in when that is sealed, with
-// nothing of the kind's behind the mark and nothing of it unsealed: so that it can
-// be compacted. The tail is looked at before and after the head, lest something
+// pastMark moves a mark past the sealed segments of the hot lane if the kind has
+// appended nothing since, so that they can be compacted. Manifests may keep a later
+// one open. The tail is looked at before and after the head, lest something
 // was appended and sealed between the two.
 func (m *Medium) pastMark(mark *Mark) {
 	w := m.lanes[catalog.Hot].w.Load()
 	before, ok := w.Tail()
-	h := m.own.head()
-	if after, _ := w.Tail(); !ok || after != before || before.Seq < mark.Seq || lowest(h, catalog.Hot) != h.Next {
+	unsealed := lowest(m.own.head(), catalog.Hot)
+	after, _ := w.Tail()
+	if !ok || after != before || before.Seq < mark.Seq || unsealed <= mark.Ordinal {
 		return
 	}
 	if m.appended.Load() == mark.count {
-		mark.Ordinal, mark.Block, mark.Seq = h.Next, 0, before.Seq
+		mark.Ordinal, mark.Block, mark.Seq = unsealed, 0, before.Seq
 	}
 }
 
