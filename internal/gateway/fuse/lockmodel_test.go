@@ -49,8 +49,11 @@ func TestLocksAgainstLocal(t *testing.T) {
 	for i := range 2 * len(lockers) {
 		both(i/2, lockCall{Op: "reopen", File: i % 2})
 	}
+	for start := range int64(3) { // Adjacent locks are reported as one, which chance rarely asks for.
+		both(0, lockCall{Op: "fcntl", Cmd: unix.F_SETLK, Lock: unix.Flock_t{Type: unix.F_WRLCK, Start: start, Len: 1}})
+	}
+	who, c := 1, lockCall{Op: "fcntl", Cmd: unix.F_GETLK, Lock: unix.Flock_t{Type: unix.F_RDLCK, Start: 1, Len: 1}}
 	for step := range 3000 {
-		who, c := rng.IntN(len(lockers)), randomLockCall(rng)
 		got, want := both(who, c)
 		got.Lock.Pid, want.Lock.Pid = 0, 0
 		// Of several locks in the way, any may be reported.
@@ -61,6 +64,7 @@ func TestLocksAgainstLocal(t *testing.T) {
 		if got != want {
 			t.Fatalf("step %d, process %d: %+v returns %+v, want %+v", step, who, c, got, want)
 		}
+		who, c = rng.IntN(len(lockers)), randomLockCall(rng)
 	}
 }
 

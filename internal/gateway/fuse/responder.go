@@ -32,6 +32,9 @@ func opcode(p []byte) uint32    { return binary.NativeEndian.Uint32(p[4:]) }
 func requestID(p []byte) uint64 { return binary.NativeEndian.Uint64(p[8:]) }
 func isForget(op uint32) bool   { return op == opForget || op == opForgetMany }
 
+// readsFile reports whether the answer to a request has a file's data or size.
+func readsFile(op uint32) bool { return op == opRead || op == opGetAttr || op == opLookup }
+
 // mayPostpone reports whether a request of a kind may wait for something and has changed nothing until then.
 func mayPostpone(op uint32) bool {
 	return op == opGetLock || op == opSetLock || op == opWaitLock || op == opStatFS
@@ -239,6 +242,8 @@ func (s *responder) handle(p []byte) {
 		s.link.reply(replyTo(requestID(p), unix.ENOSYS, nil), nil)
 	case op == opInterrupt && s.raw.waits.Err() != nil: // The kernel resends the interrupt to the next responder.
 		s.link.reply(replyTo(requestID(p), unix.EAGAIN, nil), nil)
+	case readsFile(op) && s.raw.asks && s.raw.c.AwaitOtherReplays() != nil:
+		s.link.reply(replyTo(requestID(p), unix.EIO, nil), nil)
 	case op == opRead: // The data get a buffer of their own, which disks fill faster.
 		buf := host.Alloc(size)
 		s.answer(p, make([]byte, replyHeader), buf.Bytes())

@@ -55,7 +55,7 @@ func (both pair) crash() {
 
 // interruptRecovery crashes or stops the primary while the mounts recover, or while one waits for the other.
 func (both pair) interruptRecovery() {
-	p, late := both[0].p, rand.IntN(4)
+	p, late, stops := both[0].p, rand.IntN(4), rand.IntN(2) == 0
 	var wg sync.WaitGroup
 	for i, c := range both {
 		if i != late {
@@ -63,7 +63,7 @@ func (both pair) interruptRecovery() {
 		}
 	}
 	time.Sleep(rand.N(10 * time.Millisecond))
-	if rand.IntN(2) == 0 {
+	if !stops {
 		p.f.Abort()
 	} else {
 		no(p.t, p.f.Close(p.t.Context()))
@@ -75,6 +75,7 @@ func (both pair) interruptRecovery() {
 		}
 		<-c.over
 	}
+	p.t.Logf("a second fault; late: %d, stopped: %v, crashed mounts: %v %v", late, stops, both[0].paused.Crashed(), both[1].paused.Crashed())
 	p.open()
 }
 
@@ -101,6 +102,35 @@ func TestStopDuringRecovery(t *testing.T) {
 	onEach(t, make([]string, 2), 1, func(_ string, i, _ int) error { return both[i].reconnect() })
 	shells[0].expect("")
 	shells[1].says("cat 0 1; rmdir d", "kept kept")
+}
+
+// A mount that has resumed does not read the older states through which another's replay passes.
+func TestReadDuringReplay(t *testing.T) {
+	both := newPair(t)
+	reader, writer := startScript(t, both[0].Dir()), both[1]
+	writer.stopCheckpoints()
+	writer.stopCheckpoints = func() {}
+	startScript(t, writer.Dir()).says("echo old 1<>file; echo new 1<>file", "")
+	writer.disconnect()
+	writer.p.restart()
+	both[0].pause()
+	o := writer.o
+	o.defaults("")
+	s, err := newResponder(writer.p.f, o, link{}, writer.paused.ticket)
+	no(t, err)
+	defer s.end()
+	_, err = s.negotiate(writer.paused.ticket.Init)
+	no(t, errors.Join(err, both[0].reconnect()))
+	list, _ := writer.paused.journal.plan()
+	for _, e := range list[:len(list)-1] {
+		_, err := s.recovery.replay(e.request(), e.answer[:e.answerLen])
+		no(t, err)
+	}
+	reader.begin("cat file")
+	time.Sleep(200 * time.Millisecond) // If the reader is not waiting by then, the test covers less.
+	_, err = writer.paused.journal.replay(s.recovery, nil)
+	no(t, err)
+	reader.expect("new")
 }
 
 // through runs steps on both mounts concurrently, and through some crashes. It returns how many each has made.
@@ -178,6 +208,7 @@ func TestWritersOfOneCounter(t *testing.T) {
 	tiertest.Extended(t)
 	both := newPair(t)
 	var inside atomic.Bool
+	var made atomic.Int64
 	steps := both.through(t, func(_ int, dir string) error {
 		return withFile(dir+"/counter", unix.O_RDWR|unix.O_CREAT, func(fd int) error {
 			err := unix.Flock(fd, unix.LOCK_EX)
@@ -190,6 +221,10 @@ func TestWritersOfOneCounter(t *testing.T) {
 			text := make([]byte, 20)
 			n, rerr := unix.Pread(fd, text, 0)
 			count, _ := strconv.Atoi(string(text[:max(n, 0)])) // The file is empty at first.
+			if want := made.Add(1) - 1; int64(count) != want {
+				inside.Store(false)
+				return fmt.Errorf("%s reads %q after %d steps: %v", dir, text[:max(n, 0)], want, rerr)
+			}
 			_, werr := unix.Pwrite(fd, []byte(strconv.Itoa(count+1)), 0)
 			mark := unix.Mknod(fmt.Sprint(dir, "/", count), unix.S_IFREG|0o600, 0)
 			inside.Store(false)

@@ -237,7 +237,7 @@ func (c *Client) AwaitReplays() error {
 		return nil
 	}
 	for _, o := range c.f.clients.all() {
-		for o.session != nil && !o.Intact() && !o.hasReplayed() && o.inGrace() {
+		for o.session != nil && o.replayDue() {
 			if err := c.f.pollRecoveries(); err != nil {
 				return err
 			}
@@ -246,6 +246,22 @@ func (c *Client) AwaitReplays() error {
 	}
 	return nil
 }
+
+// AwaitOtherReplays is called before a mount reads. A replay passes through older states of its files, and may be
+// repeated after this mount has resumed or recovered.
+func (c *Client) AwaitOtherReplays() error {
+	for _, o := range c.f.clients.all() {
+		for c.isOtherMount(o) && o.replayDue() {
+			if err := c.f.pollRecoveries(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// replayDue reports whether a session may yet replay requests that had an answer.
+func (c *Client) replayDue() bool { return !c.Intact() && !c.hasReplayed() && c.inGrace() }
 
 // revoke keeps the journal of a session from being replayed, until a later checkpoint.
 func (c *Client) revoke() error {
