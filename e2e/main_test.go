@@ -123,13 +123,26 @@ func tempDir(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+	entry, known := tempDirs.LoadOrStore(t, new(sync.Map))
+	dirs := entry.(*sync.Map)
+	dirs.Store(dir, nil)
+	if known {
+		return dir
+	}
 	t.Cleanup(func() {
-		if err := os.RemoveAll(dir); err != nil {
-			t.Errorf("clean up: %v", err)
+		tempDirs.Delete(t)
+		for dir := range dirs.Range {
+			if err := os.RemoveAll(dir.(string)); err != nil {
+				t.Errorf("clean up: %v", err)
+			}
 		}
 	})
 	return dir
 }
+
+// tempDirs maps a test to the set of its directories. All go with the first, and so after the test's servers have
+// stopped writing to them.
+var tempDirs sync.Map
 
 // freePorts finds n ports in a row that nobody listens on.
 func freePorts(t *testing.T, n int) int {
