@@ -24,6 +24,8 @@ import (
 //	bucket
 //	prefix
 //	bucketOwner   the user who must own the bucket; release 0.3.0 neither writes nor reads it
+//	mirrors       the IDs of the mirrors that have brought it from another cluster; from level 7 on
+//	standby       none of those has been promoted since, so it is not accepted; from level 7 on
 //	created       times; without expires it lasts until it is revoked
 //	expires
 //	secret        in base64: 40 hexadecimal digits, or with key these sealed by AES-256-GCM
@@ -41,6 +43,9 @@ const (
 	accessKeyAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 	accessSecretBytes = 20
 )
+
+// MaxKeyPrefix is the length of the longest key of an object.
+const MaxKeyPrefix = 1024
 
 // S3CacheTime is how long a server may use an access key or a bucket's record, counted from before it
 // read them. Whoever withdraws a permission waits that long before reporting success.
@@ -60,6 +65,9 @@ type AccessKey struct {
 	Expires     time.Time `json:"expires,omitzero"`
 	// BucketOwner must own Bucket, so that the key does not reach another user who takes that name.
 	BucketOwner string `json:"bucketOwner,omitempty"`
+	// Mirrors has the IDs of the mirrors that have brought the key. It is on Standby until one is promoted.
+	Mirrors []string `json:"mirrors,omitempty"`
+	Standby bool     `json:"standby,omitempty"`
 	// Stored is the secret. If Key is set, it is sealed with that key, which the cluster's key wraps.
 	Stored []byte        `json:"secret"`
 	Key    crypt.Wrapped `json:"key,omitempty"`
@@ -200,7 +208,7 @@ func (c *Catalog) WrapAccessKeys(ctx context.Context, ring *crypt.Keyring) error
 	return fmt.Errorf("wrap the access keys: %w", atoll.ErrConflict)
 }
 
-// AccessKey returns the record of a key, also of an expired one, or ErrNotExist.
+// AccessKey returns the record of a key, also of an expired one. A key that is missing or on standby is ErrNotExist.
 func (c *Catalog) AccessKey(ctx context.Context, id string) (k AccessKey, err error) {
 	missing := fmt.Errorf("access key %.20q: %w", id, atoll.ErrNotExist) // A secret in the place of the ID is cut short.
 	if len(id) != accessKeyIDLength || strings.Trim(id, accessKeyAlphabet) != "" {
@@ -216,11 +224,13 @@ func (c *Catalog) AccessKey(ctx context.Context, id string) (k AccessKey, err er
 		return k, missing
 	}
 	k.Rev = got[0].Mod
-	err = decode(got[0], &k)
+	if err = decode(got[0], &k); k.Standby {
+		return AccessKey{}, missing
+	}
 	return k, err
 }
 
-// AccessKeys returns all keys, ordered by their IDs.
+// AccessKeys returns all keys, also those on standby, ordered by their IDs.
 func (c *Catalog) AccessKeys(ctx context.Context) ([]AccessKey, error) {
 	ctx, done := bound(ctx)
 	defer done()

@@ -23,7 +23,7 @@ import (
 //	6  rules for copies to remotes; disk classes; e-mail addresses as user names;
 //	   buckets, which are file systems of format 3, and access keys
 //	7  split copysets; a minimum of replicas; ranges of abandoned segments in heads;
-//	   exclusive volumes and mounts
+//	   exclusive volumes and mounts; access keys on standby
 const Level = 7
 
 // LevelFieldExpiry is the level from which hash fields can expire.
@@ -70,6 +70,9 @@ const LevelAbandonedRanges = 7
 
 // LevelWeakParent is the level from which DefectWeakParent is recorded, which older servers would never clear.
 const LevelWeakParent = 7
+
+// LevelStandbyKeys is the level from which a mirror brings access keys, which older servers would accept before its promotion.
+const LevelStandbyKeys = 7
 
 // LevelPages is the newest level that has changed what the pages of a medium other than a bucket can hold. Copies and
 // mirrors ask no more of the cluster that receives them.

@@ -63,12 +63,22 @@ type Mirror struct {
 	// comparison restores it if an older server drops it.
 	Conflict MirrorConflict `json:"conflict,omitempty"`
 
+	// Owners has the users who own the mirror's buckets in the other cluster. A promotion creates the missing ones.
+	Owners []MirrorOwner `json:"owners,omitempty"`
+
 	// Copied is the time of the newest snapshot that both clusters have had; Bytes were received for it.
 	Copied time.Time `json:"copied,omitzero"`
 	Bytes  int64     `json:"bytes,omitempty"`
 	// Error is why the last attempt to follow failed, and Hint what to do.
 	Error string `json:"error,omitempty"`
 	Hint  string `json:"hint,omitempty"`
+}
+
+// MirrorOwner is a user of the other cluster, with its restrictions but without its password and rights.
+type MirrorOwner struct {
+	Name      string `json:"name"`
+	Strict    bool   `json:"strict,omitempty"`
+	Directory string `json:"directory,omitempty"`
 }
 
 // MirrorSnapshot is a version of each medium of a mirror, all of one moment.

@@ -42,6 +42,8 @@ type RemoteJob struct {
 	CopyID string `json:"copy,omitempty"`
 	// Versions makes a restore bring the medium's earlier copies too. It needs LevelRules.
 	Versions bool `json:"versions,omitempty"`
+	// MarkedOnly restricts Versions to the named, protected and released ones. An older server brings all.
+	MarkedOnly bool `json:"markedOnly,omitempty"`
 	// Source restricts a verification to the copies of one medium, as the store names it.
 	Source   string `json:"source,omitempty"`
 	ReadData bool   `json:"readData,omitempty"` // ReadData makes a verification read every object.

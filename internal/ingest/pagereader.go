@@ -84,6 +84,9 @@ func (r *PageReader) Versions() []medium.Version {
 	})
 }
 
+// Release returns the number of the version that was released when the medium was opened, or 0.
+func (r *PageReader) Release() uint64 { return r.view.State().Release }
+
 // Layout returns what WritePages needs to know about the version.
 func (r *PageReader) Layout() Layout { return r.layout }
 

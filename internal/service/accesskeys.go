@@ -18,9 +18,6 @@ import (
 	"github.com/atollstore/atoll/internal/retry"
 )
 
-// maxKeyPrefix is the length of the longest key of an object.
-const maxKeyPrefix = 1024
-
 // CreateAccessKey implements api.S3.
 func (b *Backend) CreateAccessKey(ctx context.Context, r *atollv1.CreateAccessKeyRequest) (*atollv1.CreateAccessKeyResponse, error) {
 	if err := checkKeyLimits(r); err != nil {
@@ -75,8 +72,8 @@ func checkKeyLimits(r *atollv1.CreateAccessKeyRequest) error {
 		return fmt.Errorf("an access key that expires after %v: want a time above 0: %w", r.Life.AsDuration(), atoll.ErrInvalid)
 	case r.Prefix != "" && r.Bucket == "":
 		return api.WithHint(fmt.Errorf("an access key with a prefix needs a bucket: %w", atoll.ErrInvalid), "add --bucket")
-	case len(r.Prefix) > maxKeyPrefix || strings.HasPrefix(r.Prefix, "/"):
-		return fmt.Errorf("prefix %.40q: want at most %d bytes, and no slash at the start: %w", r.Prefix, maxKeyPrefix, atoll.ErrInvalid)
+	case len(r.Prefix) > catalog.MaxKeyPrefix || strings.HasPrefix(r.Prefix, "/"):
+		return fmt.Errorf("prefix %.40q: want at most %d bytes, and no slash at the start: %w", r.Prefix, catalog.MaxKeyPrefix, atoll.ErrInvalid)
 	case strings.Contains(r.Bucket, "/"):
 		return api.WithHint(fmt.Errorf("bucket %q: a bucket's name has no slash: %w", r.Bucket, atoll.ErrInvalid), "--prefix takes the rest")
 	case r.Bucket != "":
@@ -101,7 +98,9 @@ func (b *Backend) ListAccessKeys(ctx context.Context, _ *atollv1.ListAccessKeysR
 	}
 	out := &atollv1.ListAccessKeysResponse{}
 	for _, k := range keys {
-		out.Keys = append(out.Keys, accessKeyMessage(k))
+		if !k.Standby {
+			out.Keys = append(out.Keys, accessKeyMessage(k))
+		}
 	}
 	return out, nil
 }

@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -18,24 +16,11 @@ import (
 
 // Config implements api.Backend.
 func (b *Backend) Config(context.Context) ([]*atollv1.Setting, error) {
-	o, values := b.cat.State().Overrides, map[string]string{}
-	if o.RepairAfter > 0 {
-		values["repair-after"] = atoll.FormatDuration(o.RepairAfter)
-	}
-	if o.RepairRate != nil {
-		values["repair-rate"] = atoll.FormatSize(*o.RepairRate)
-	}
-	if o.LogLevel != nil {
-		values["log-level"] = strings.ToLower(o.LogLevel.String())
-	}
-	if o.ReplicaTimeout > 0 {
-		values["replica-timeout"] = atoll.FormatDuration(o.ReplicaTimeout)
-	}
-	all := b.opts.Settings()
+	o, all := b.cat.State().Overrides, b.opts.Settings()
 	if o.MinReplicas > 0 { // Servers have no such setting of their own.
-		values["min-replicas"] = strconv.Itoa(o.MinReplicas)
 		all = append(all, &atollv1.Setting{Key: "min-replicas"})
 	}
+	values := settings.OverrideValues(o)
 	for _, s := range all {
 		if value, is := values[s.Key]; is {
 			s.Value, s.Origin = value, "atoll config set"

@@ -12449,6 +12449,8 @@ type RestoredCluster struct {
 	Directories   int32                  `protobuf:"varint,4,opt,name=directories,proto3" json:"directories,omitempty"`
 	Rules         []string               `protobuf:"bytes,5,rep,name=rules,proto3" json:"rules,omitempty"`      // these are paused
 	Omitted       int32                  `protobuf:"varint,6,opt,name=omitted,proto3" json:"omitted,omitempty"` // failures; RemoteTasks.notes and omitted_code say why
+	AccessKeys    int32                  `protobuf:"varint,7,opt,name=access_keys,json=accessKeys,proto3" json:"access_keys,omitempty"`
+	Settings      []string               `protobuf:"bytes,8,rep,name=settings,proto3" json:"settings,omitempty"` // as NAME=VALUE
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12523,6 +12525,20 @@ func (x *RestoredCluster) GetOmitted() int32 {
 		return x.Omitted
 	}
 	return 0
+}
+
+func (x *RestoredCluster) GetAccessKeys() int32 {
+	if x != nil {
+		return x.AccessKeys
+	}
+	return 0
+}
+
+func (x *RestoredCluster) GetSettings() []string {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
 }
 
 type AddRemoteRequest struct {
@@ -14037,7 +14053,8 @@ type RestoreFromRemoteRequest struct {
 	Rate          int64                  `protobuf:"varint,7,opt,name=rate,proto3" json:"rate,omitempty"`
 	Cluster       string                 `protobuf:"bytes,8,opt,name=cluster,proto3" json:"cluster,omitempty"`                         // take only copies from the cluster whose id begins with this
 	Versions      bool                   `protobuf:"varint,240,opt,name=versions,proto3" json:"versions,omitempty"`                    // also restore each medium's earlier copies, as its versions
-	MediaOnly     bool                   `protobuf:"varint,241,opt,name=media_only,json=mediaOnly,proto3" json:"media_only,omitempty"` // with all: leave out users, rules and directories without media
+	MediaOnly     bool                   `protobuf:"varint,241,opt,name=media_only,json=mediaOnly,proto3" json:"media_only,omitempty"` // with all: leave out users, access keys, settings, rules and directories without media
+	Live          bool                   `protobuf:"varint,242,opt,name=live,proto3" json:"live,omitempty"`                            // like all, but without deleted media; leave all unset, so that an older server refuses
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14145,6 +14162,13 @@ func (x *RestoreFromRemoteRequest) GetVersions() bool {
 func (x *RestoreFromRemoteRequest) GetMediaOnly() bool {
 	if x != nil {
 		return x.MediaOnly
+	}
+	return false
+}
+
+func (x *RestoreFromRemoteRequest) GetLive() bool {
+	if x != nil {
+		return x.Live
 	}
 	return false
 }
@@ -16592,6 +16616,7 @@ type ExchangeMirrorRequest struct {
 	Advance       bool                   `protobuf:"varint,4,opt,name=advance,proto3" json:"advance,omitempty"`  // a source is to make a snapshot if the caller has its newest
 	Interval      *durationpb.Duration   `protobuf:"bytes,5,opt,name=interval,proto3" json:"interval,omitempty"` // at which the caller follows
 	Restart       bool                   `protobuf:"varint,6,opt,name=restart,proto3" json:"restart,omitempty"`  // with advance: also if the caller lacks the newest
+	WantBuckets   bool                   `protobuf:"varint,7,opt,name=want_buckets,json=wantBuckets,proto3" json:"want_buckets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -16668,13 +16693,21 @@ func (x *ExchangeMirrorRequest) GetRestart() bool {
 	return false
 }
 
+func (x *ExchangeMirrorRequest) GetWantBuckets() bool {
+	if x != nil {
+		return x.WantBuckets
+	}
+	return false
+}
+
 type ExchangeMirrorResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
-	Base          string                 `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"`     // the newest snapshot that both have; empty for none
-	Newest        string                 `protobuf:"bytes,3,opt,name=newest,proto3" json:"newest,omitempty"` // of the answering cluster; empty for none
-	Time          *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`     // of newest
-	Fresh         bool                   `protobuf:"varint,5,opt,name=fresh,proto3" json:"fresh,omitempty"`  // newest was made for this call
+	Base          string                 `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"`       // the newest snapshot that both have; empty for none
+	Newest        string                 `protobuf:"bytes,3,opt,name=newest,proto3" json:"newest,omitempty"`   // of the answering cluster; empty for none
+	Time          *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`       // of newest
+	Fresh         bool                   `protobuf:"varint,5,opt,name=fresh,proto3" json:"fresh,omitempty"`    // newest was made for this call
+	Buckets       string                 `protobuf:"bytes,6,opt,name=buckets,proto3" json:"buckets,omitempty"` // if wanted, and newest is not base: the buckets' rules, owners and access keys, as JSON
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -16742,6 +16775,13 @@ func (x *ExchangeMirrorResponse) GetFresh() bool {
 		return x.Fresh
 	}
 	return false
+}
+
+func (x *ExchangeMirrorResponse) GetBuckets() string {
+	if x != nil {
+		return x.Buckets
+	}
+	return ""
 }
 
 type ReportMirrorRequest struct {
@@ -19266,14 +19306,17 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x18\n" +
 	"\aomitted\x18\x03 \x01(\x05R\aomitted\x12!\n" +
 	"\fomitted_code\x18\x04 \x01(\tR\vomittedCode\x124\n" +
-	"\acluster\x18\xf0\x01 \x01(\v2\x19.atoll.v1.RestoredClusterR\acluster\"\xb9\x01\n" +
+	"\acluster\x18\xf0\x01 \x01(\v2\x19.atoll.v1.RestoredClusterR\acluster\"\xf6\x01\n" +
 	"\x0fRestoredCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
 	"\x05users\x18\x03 \x03(\tR\x05users\x12 \n" +
 	"\vdirectories\x18\x04 \x01(\x05R\vdirectories\x12\x14\n" +
 	"\x05rules\x18\x05 \x03(\tR\x05rules\x12\x18\n" +
-	"\aomitted\x18\x06 \x01(\x05R\aomitted\"Y\n" +
+	"\aomitted\x18\x06 \x01(\x05R\aomitted\x12\x1f\n" +
+	"\vaccess_keys\x18\a \x01(\x05R\n" +
+	"accessKeys\x12\x1a\n" +
+	"\bsettings\x18\b \x03(\tR\bsettings\"Y\n" +
 	"\x10AddRemoteRequest\x12(\n" +
 	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x1b\n" +
 	"\bexisting\x18\xc8\x01 \x01(\bR\bexisting\"T\n" +
@@ -19377,7 +19420,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04copy\x18\x02 \x01(\tR\x04copy\x12\x12\n" +
 	"\x04read\x18\x03 \x01(\bR\x04read\x12\x12\n" +
-	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xd0\x02\n" +
+	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xe5\x02\n" +
 	"\x18RestoreFromRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x10\n" +
@@ -19393,7 +19436,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\acluster\x18\b \x01(\tR\acluster\x12\x1b\n" +
 	"\bversions\x18\xf0\x01 \x01(\bR\bversions\x12\x1e\n" +
 	"\n" +
-	"media_only\x18\xf1\x01 \x01(\bR\tmediaOnly\"\xbb\x01\n" +
+	"media_only\x18\xf1\x01 \x01(\bR\tmediaOnly\x12\x13\n" +
+	"\x04live\x18\xf2\x01 \x01(\bR\x04live\"\xbb\x01\n" +
 	"\x12PruneRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x1f\n" +
@@ -19594,20 +19638,22 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05level\x18\x03 \x01(\x05R\x05level\x12\x1a\n" +
 	"\bkeyspace\x18\x04 \x01(\tR\bkeyspace\x12\x1d\n" +
 	"\n" +
-	"image_size\x18\x05 \x01(\tR\timageSize\"\xba\x01\n" +
+	"image_size\x18\x05 \x01(\tR\timageSize\"\xdd\x01\n" +
 	"\x15ExchangeMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
 	"\x04have\x18\x03 \x03(\tR\x04have\x12\x18\n" +
 	"\aadvance\x18\x04 \x01(\bR\aadvance\x125\n" +
 	"\binterval\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x18\n" +
-	"\arestart\x18\x06 \x01(\bR\arestart\"\x9e\x01\n" +
+	"\arestart\x18\x06 \x01(\bR\arestart\x12!\n" +
+	"\fwant_buckets\x18\a \x01(\bR\vwantBuckets\"\xb8\x01\n" +
 	"\x16ExchangeMirrorResponse\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12\x16\n" +
 	"\x06newest\x18\x03 \x01(\tR\x06newest\x12.\n" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"o\n" +
+	"\x05fresh\x18\x05 \x01(\bR\x05fresh\x12\x18\n" +
+	"\abuckets\x18\x06 \x01(\tR\abuckets\"o\n" +
 	"\x13ReportMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1a\n" +
