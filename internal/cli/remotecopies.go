@@ -224,8 +224,9 @@ is the newest copy of the medium of that name. If it could mean several, the
 command lists their sources, which you can give instead. Nothing is overwritten.
 
 --all restores every medium under its last name, or says why not, and fails if
-one that was not deleted is missing. It also restores users, directories and
-rules; the rules stay paused until you resume them. It can be run again.
+one that was not deleted is missing. It also restores named, protected and
+released versions, users, access keys, settings, directories and rules; the
+rules stay paused until you resume them. It can be run again.
 
 A medium refuses clients until it is whole. The servers do the work, and
 continue when this command or a server ends. If a restore fails, run it again
@@ -239,6 +240,8 @@ to resume.`,
 				return client.Usagef("want a remote, and either the copies to restore or --all")
 			case q.NewName != "" && len(args) != 2:
 				return client.Usagef("--as takes a single copy")
+			case q.Live && !q.All:
+				return client.Usagef("--live needs --all")
 			}
 			return nil
 		},
@@ -256,13 +259,15 @@ to resume.`,
 				if err := checkFromSupported(ctx, c, q); err != nil {
 					return nil, err
 				}
+				q.All = q.All && !q.Live // An older server then refuses, where it would ignore Live.
 				return c.Remotes.RestoreFromRemote(ctx, q)
 			})
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&q.All, "all", false, "restore all media, users, directories and rules")
-	f.BoolVar(&q.MediaOnly, "media-only", false, "with --all, restore no users, rules or empty directories")
+	f.BoolVar(&q.All, "all", false, "restore all media, users, access keys, settings and rules")
+	f.BoolVar(&q.Live, "live", false, "with --all, leave out the media that had been deleted")
+	f.BoolVar(&q.MediaOnly, "media-only", false, "with --all, restore only media and their directories")
 	f.BoolVar(&q.Versions, "versions", false, "also restore each medium's earlier copies, as versions")
 	f.StringVar(&q.Cluster, "from", "", "take only this cluster's copies: the first part of their SOURCE")
 	f.StringVar(&q.NewName, "as", "", "restore under this name")

@@ -9,6 +9,12 @@ import (
 
 // printRestoredCluster says what a restore has created besides media. c may be nil.
 func (a *App) printRestoredCluster(c *atollv1.RestoredCluster) {
+	if keys := int(c.GetAccessKeys()); keys > 0 {
+		fmt.Fprintf(a.Out, "restored %s\n", plural(keys, "access key", "access keys"))
+	}
+	for _, setting := range c.GetSettings() {
+		fmt.Fprintf(a.Out, "restored the setting %s\n", client.Printable(setting))
+	}
 	users, directories, rules := len(c.GetUsers()), int(c.GetDirectories()), len(c.GetRules())
 	if users+directories+rules == 0 {
 		return

@@ -26,6 +26,8 @@ type Chooser struct {
 	At, Now time.Time
 	// AllowHoles lets One return a damaged copy whose description can be read.
 	AllowHoles bool
+	// Live makes All leave out the media that had been deleted.
+	Live bool
 }
 
 // One returns the copy that spec stands for, with the Location at which to restore it, and notes
@@ -252,7 +254,7 @@ func (ch Chooser) All() (p Plan, err error) {
 		return p, ch.tooEarly("copy", ch.media)
 	}
 	ch.chooseGroups(&p)
-	byName, present := map[string][]history{}, map[string]bool{}
+	byName, present, claims := map[string][]history{}, map[string]bool{}, ch.liveClaims()
 	for _, whole := range ch.media {
 		early := ch.until([]history{whole})
 		if len(early) == 0 {
@@ -261,9 +263,14 @@ func (ch Chooser) All() (p Plan, err error) {
 		}
 		h := early[0]
 		h.Location = ch.locationThen(h)
+		if ch.Live && h.Deleted && !h.damaged {
+			p.Notes = append(p.Notes, fmt.Sprintf("passed over: %s", h.describe()))
+			continue
+		}
 		if h.damaged {
 			p.Missing = append(p.Missing, h.labelError())
 		}
+		displaced := claims.check(h)
 		switch {
 		case h.Name == "" || h.source == "":
 			p.LeaveOut(h.Location, h.copies[0].Restorable())
@@ -277,6 +284,8 @@ func (ch Chooser) All() (p Plan, err error) {
 			if err := h.copies[len(h.copies)-1].Restorable(); err != nil {
 				p.LeaveOut(h.Location, err)
 			}
+		case displaced != nil:
+			p.LeaveOut(h.Location, displaced)
 		default:
 			byName[h.Name] = append(byName[h.Name], h)
 		}

@@ -138,6 +138,9 @@ func (ch Chooser) chooseAmong(p *Plan, groups, all []*group, media []history) {
 	media = filter(media, func(h history) bool { return known[h.source] && p.groups[h.source] == groupChoice{} })
 	// Only the latest groups show that a medium never arrived, since retention thins the older ones.
 	for latest := groups[0] == all[0]; len(media) > 0; latest = false {
+		if ch.Live && !latest && !slices.ContainsFunc(media, func(h history) bool { return !h.Deleted }) {
+			return
+		}
 		var deciding []history
 		groups, deciding, media = decidingMedia(groups, media)
 		best := bestGroup(groups, sourcesOf(deciding))

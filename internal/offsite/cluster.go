@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 )
 
 // The description of a cluster is JSON. Fields that are empty are left out, and unknown ones ignored.
@@ -23,6 +24,12 @@ import (
 //	directories   [{path, owner}], each before those inside it
 //	rules         [{name, store, paths, keep}]: store is the address of the rule's store, unless that is
 //	              the one with the description; a rule without paths covers all media
+//	accessKeys    [{id, secret, user, readOnly, bucket, bucketOwner, prefix, created, expires}]; in a
+//	              plaintext store they are neither written nor believed
+//	settings      the values of "atoll config set", by name
+//	leftOut       how many the cluster had, beyond those here, of accessKeys, userCertificates, remotes,
+//	              mirrors, nodeClasses and redisPorts. Releases up to 0.3.0 write none of these last
+//	              three fields, and later ones always this one
 
 // clusterFormat is the newest format of Cluster that this program knows.
 const clusterFormat = 1
@@ -38,6 +45,40 @@ type Cluster struct {
 	Users       []User      `json:"users,omitempty"`
 	Directories []Directory `json:"directories,omitempty"`
 	Rules       []SavedRule `json:"rules,omitempty"`
+
+	AccessKeys []catalog.CarriedKey `json:"accessKeys,omitempty"`
+	Settings   map[string]string    `json:"settings,omitempty"`
+	// LeftOut is nil if a release up to 0.3.0 has stored the description.
+	LeftOut *LeftOut `json:"leftOut,omitempty"`
+}
+
+// LeftOut counts what a cluster has, and a restore does not bring back.
+type LeftOut struct {
+	AccessKeys       int `json:"accessKeys,omitempty"`
+	UserCertificates int `json:"userCertificates,omitempty"`
+	Remotes          int `json:"remotes,omitempty"`
+	Mirrors          int `json:"mirrors,omitempty"`
+	NodeClasses      int `json:"nodeClasses,omitempty"`
+	RedisPorts       int `json:"redisPorts,omitempty"`
+}
+
+// Notes tells the operator of a restored cluster what is missing. l may be nil.
+func (l *LeftOut) Notes() (notes []string) {
+	if l == nil {
+		return []string{"not restored: access keys, bucket rules and settings, which releases up to 0.3.0 do not store"}
+	}
+	add := func(count int, what, remedy string) {
+		if count > 0 {
+			notes = append(notes, fmt.Sprintf("not restored: %s (%d); %s", what, count, remedy))
+		}
+	}
+	add(l.AccessKeys, "access keys", "only an encrypted store keeps them, so give the S3 clients new ones")
+	add(l.UserCertificates, "certificates of users", "this cluster has its own CA, so issue new ones")
+	add(l.Remotes, "other remotes", `see "atoll remote add"`)
+	add(l.Mirrors, "mirrors", `see "atoll mirror create"`)
+	add(l.NodeClasses, "classes of nodes", "label the disks before you restore media that use them")
+	add(l.RedisPorts, "ports of databases", "Sentinel clients must look them up again")
+	return notes
 }
 
 // User is the stored form of a catalog.User.
@@ -66,15 +107,18 @@ type SavedRule struct {
 	Keep  string   `json:"keep"`
 }
 
-// dropLogins removes what a plaintext store must not carry. Its readers could guess passwords, and
+// dropLogins removes what a plaintext store must not carry. Its readers could use keys and guess passwords, and
 // its writers could make themselves administrators of the restored cluster.
 func (c *Cluster) dropLogins() {
 	for i := range c.Users {
 		c.Users[i].Hash, c.Users[i].Admin = "", false
 	}
+	c.AccessKeys = nil
 }
 
-func (c *Cluster) entries() int { return len(c.Users) + len(c.Directories) + len(c.Rules) }
+func (c *Cluster) entries() int {
+	return len(c.Users) + len(c.Directories) + len(c.Rules) + len(c.AccessKeys) + len(c.Settings)
+}
 
 // parseCluster leaves the entries unchecked, so that a bad one does not cost the others.
 func parseCluster(data []byte, authenticated bool) (*Cluster, error) {

@@ -15,17 +15,23 @@ import (
 )
 
 func TestClusterGolden(t *testing.T) {
-	want := golden(t, "cluster-1.json")
-	c, err := parseCluster(want, true)
-	if got, _ := json.Marshal(c); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("wrote %s (%v), want %s", got, err, want)
+	for name, notes := range map[string]int{"cluster-1.json": 1, "cluster-1-keys.json": 6} {
+		want := golden(t, name)
+		c, err := parseCluster(want, true)
+		if got, _ := json.Marshal(c); err != nil || !bytes.Equal(got, want) || len(c.LeftOut.Notes()) != notes {
+			t.Errorf("wrote %s (%v), want %s and %d notes", got, err, want, notes)
+		}
 	}
 }
 
 func FuzzCluster(f *testing.F) {
 	f.Add(golden(f, "cluster-1.json"))
+	f.Add(golden(f, "cluster-1-keys.json"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		c, err := parseCluster(data, false)
+		if err == nil && len(c.AccessKeys) > 0 {
+			t.Errorf("a plaintext store gives %d access keys", len(c.AccessKeys))
+		}
 		if err == nil && slices.ContainsFunc(c.Users, func(u User) bool { return u.Hash != "" || u.Admin }) {
 			t.Errorf("a plaintext store gives a login: %+v", c.Users)
 		}

@@ -34,26 +34,16 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 		return err
 	}
 	defer src.close()
-	version := src.pages.Version()
-	meta := metadataOf(rec, version, src.pages.Layout())
-	meta.Scheduled, meta.Rule, meta.Member = j.Scheduled, j.Rule, j.Group
-	opts := remote.CopyOptions{Progress: j.progress}
-	opts.Medium, opts.Version, opts.Time = sourceName(r.cat.State().Cluster.ID, rec.ID), versionName(version), version.Time
-	if meta.DirOwners, err = dirOwners(ctx, r.cat, rec.Name, map[string]string{}); err != nil {
-		return err
-	}
-	for _, v := range src.pages.Versions() {
-		opts.Bases = append(opts.Bases, versionName(v))
-		if v.Number > version.Number {
-			meta.Newest = max(meta.Newest, v.Number)
-		}
-	}
-	if opts.Metadata, err = json.Marshal(meta); err != nil {
-		return err
-	}
+	source := sourceName(r.cat.State().Cluster.ID, rec.ID)
+	var marks []Mark
 	var result remote.CopyResult
-	if err = r.noteKnownDamage(ctx, store, j, opts.Medium); err == nil {
-		result, err = store.Copy(qos.WithPacer(ctx, r.opts.Background), src, opts)
+	if err = r.noteKnownDamage(ctx, store, j, source); err == nil {
+		marks, err = r.copyMarked(ctx, store, j, rec, src)
+	}
+	if err == nil {
+		result, err = r.send(ctx, store, j, rec, src, func(m *Metadata) {
+			m.Scheduled, m.Rule, m.Member, m.Marks = j.Scheduled, j.Rule, j.Group, marks
+		})
 	}
 	if errors.Is(err, atoll.ErrNoSpace) {
 		return r.afterFull(ctx, store, j, err)
@@ -84,9 +74,32 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 		}
 	}
 	if state.Damage.Copies > 0 || result.Repaired > 0 {
-		r.recordDamage(ctx, store, opts.Medium)
+		r.recordDamage(ctx, store, source)
 	}
 	return nil
+}
+
+// send stores one version. complete adds to the metadata why it is copied.
+func (r *Runner) send(ctx context.Context, store *Store, j *job, rec catalog.Medium, src *source, complete func(*Metadata)) (_ remote.CopyResult, err error) {
+	st, version := r.cat.State(), src.pages.Version()
+	meta, location := metadataOf(rec, version, src.pages.Layout()), locationOf(st, rec)
+	meta.BucketRules, meta.Revision = location.BucketRules, location.Revision
+	complete(&meta)
+	opts := remote.CopyOptions{Progress: j.progress}
+	opts.Medium, opts.Version, opts.Time = sourceName(st.Cluster.ID, rec.ID), versionName(version), version.Time
+	if meta.DirOwners, err = dirOwners(ctx, r.cat, rec.Name, map[string]string{}); err != nil {
+		return remote.CopyResult{}, err
+	}
+	for _, v := range src.pages.Versions() {
+		opts.Bases = append(opts.Bases, versionName(v))
+		if v.Number > version.Number {
+			meta.Newest = max(meta.Newest, v.Number)
+		}
+	}
+	if opts.Metadata, err = json.Marshal(meta); err != nil {
+		return remote.CopyResult{}, err
+	}
+	return store.Copy(qos.WithPacer(ctx, r.opts.Background), src, opts)
 }
 
 // liveMedium returns the record of a job's medium.

@@ -15,9 +15,10 @@
 //   - The copies of one medium to one remote run one at a time, in order.
 //   - Retention deletes only copies that a schedule made, and never the newest of them, or one
 //     that is being restored.
+//   - A named, protected or released version has a copy for as long as a copy that retention keeps lists it.
 //   - Retention keeps the newest complete group whole, and a restore takes its media from one group.
 //   - Times never decide between media. A name that may mean several is refused.
 //   - A restored medium refuses clients until it is whole, or until its holes are recorded.
 //   - A copy that finds the store full frees what it has sent.
-//   - Password hashes are neither written to a plaintext store nor taken from one.
+//   - Password hashes and access keys are neither written to a plaintext store nor taken from one.
 package offsite

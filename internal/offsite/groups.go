@@ -141,15 +141,17 @@ func (l Listing) expiredUnder(policies map[string]policy) (out []Copy, err error
 		if err != nil {
 			return nil, err
 		}
+		var old []Copy
 		for _, c := range expired(rules, filter(h.copies, func(c Copy) bool { return c.Meta.Rule == p.rule })) {
 			key := retention{c.series(), p.keep}
 			if kept[key] == nil {
 				kept[key] = keptGroups(rules, groups[key.series])
 			}
 			if id := c.Meta.Member.ID; !kept[key][id] && !newest[id] {
-				out = append(out, c)
+				old = append(old, c)
 			}
 		}
+		out = append(out, h.expiredWithMarks(old, p.rule)...)
 	}
 	return out, nil
 }

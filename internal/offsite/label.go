@@ -1,6 +1,7 @@
 package offsite
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,18 +11,42 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/settings"
 )
 
-// Location says where a medium is in its cluster's tree of names, or was until it was deleted.
+// maxBucketRules bounds the rules in a copy or label, which must have space for the rest.
+const maxBucketRules = 96 << 10
+
+// Location says where a medium is in its cluster's tree of names and who may use it, or did until it was deleted.
 type Location struct {
 	Name string `json:"name"`
 	// DirOwners has the owner of each directory in Name, from the top. It is empty if they are unknown.
 	DirOwners []string `json:"dirOwners,omitempty"`
 	Deleted   bool     `json:"deleted,omitempty"`
+
+	// Owner is empty in the labels of releases up to 0.3.0, which have no BucketRules either.
+	Owner       string `json:"owner,omitempty"`
+	BucketRules string `json:"bucketRules,omitempty"`
+	// Revision is the catalog's generation and a revision at which the medium had Name, or zero.
+	Revision [2]int64 `json:"revision,omitzero"`
 }
 
+// locationOf returns a medium's location without the owners of its directories.
+func locationOf(st *catalog.State, rec catalog.Medium) Location {
+	l := Location{
+		Name: rec.Name, Deleted: rec.State != catalog.MediumLive, Owner: cmp.Or(rec.Owner, catalog.Root),
+		BucketRules: settings.BucketRules.Of(rec), Revision: [2]int64{st.Generation, rec.Rev},
+	}
+	if len(l.BucketRules) > maxBucketRules {
+		l.BucketRules = "too large" // A restore reports rules that are not JSON.
+	}
+	return l
+}
+
+// equal ignores the revisions.
 func (l Location) equal(other Location) bool {
-	return l.Name == other.Name && l.Deleted == other.Deleted && slices.Equal(l.DirOwners, other.DirOwners)
+	samePlace := l.Name == other.Name && l.Deleted == other.Deleted && slices.Equal(l.DirOwners, other.DirOwners)
+	return samePlace && l.Owner == other.Owner && l.BucketRules == other.BucketRules
 }
 
 // Directories returns the paths of the directories in a name, from the top.
@@ -72,7 +97,8 @@ func (h history) labelError() error {
 // any more, and keeps its last one.
 func (l label) movedTo(to Location, now time.Time) label {
 	if to.Deleted && (to.Name == "" || to.Name == l.Name) {
-		to.Name, to.DirOwners = l.Name, l.DirOwners
+		to = l.Location
+		to.Deleted = true
 	}
 	if to.Name != l.Name || to.Deleted != l.Deleted {
 		l.Time = now.UTC()
@@ -97,7 +123,7 @@ func locate(ctx context.Context, cat *catalog.Catalog, ids []atoll.MediumID) (ma
 			found[id] = Location{Deleted: true}
 			continue
 		}
-		l := Location{Name: rec.Name, Deleted: rec.State != catalog.MediumLive}
+		l := locationOf(cat.State(), *rec)
 		if !l.Deleted {
 			if l.DirOwners, err = dirOwners(ctx, cat, rec.Name, owners); err != nil {
 				return nil, err

@@ -67,6 +67,9 @@ func newListing(remote string, copies []Copy, labels map[string]label) Listing {
 		if stored := labels[h.source]; stored.damaged {
 			l.media[i].damaged = true
 		} else if stored.After >= h.After {
+			if stored.Owner == "" { // An older release has written the label.
+				stored.Owner, stored.BucketRules = h.Owner, h.BucketRules
+			}
 			l.media[i].label = stored
 		}
 	}

@@ -34,6 +34,13 @@ import (
 //	encrypted                    the cluster encrypted the medium at rest
 //	description, properties      a text, and an object of texts
 //	quota, limits                bytes; {rate, burst, seconds} by the name of each limit
+//	bucketRules                  a bucket's policy, tags, and rules for CORS and expiry: the text of its
+//	                             record, or "too large" beyond 96 KiB
+//	revision                     [generation, revision] of the catalog at which the medium had that name
+//	marks                        [{version, name, protected, release}]: the named, protected and released
+//	                             versions up to this one that had copies in the store
+//	forMark                      a rule has made the copy for such a version, and deletes it once no copy
+//	                             that it keeps lists the version
 //
 // A reference's medium is CLUSTER/MEDIUM, both by their ids, and its version is NUMBER/TIME, in
 // nanoseconds since 1970.
@@ -41,7 +48,8 @@ import (
 // A medium's label is JSON too. It exists only if the medium has changed in these respects since a copy.
 //
 //	format            1; a reader ignores a label with another
-//	name, dirOwners   as above, but current
+//	name, dirOwners   as above, but current; so are owner, bucketRules and revision, which releases
+//	                  up to 0.3.0 do not write
 //	deleted           the medium is deleted or in the trash
 //	time              when its name or that state was found changed
 //	after             the ID of its last copy then; a copy with a higher ID supersedes the label
@@ -73,10 +81,19 @@ type Metadata struct {
 	Rule   string            `json:"rule,omitempty"`
 	Member catalog.CopyGroup `json:"member,omitzero"`
 
+	// BucketRules and Revision are as in Location.
+	BucketRules string   `json:"bucketRules,omitempty"`
+	Revision    [2]int64 `json:"revision,omitzero"`
+	// Marks lists the marked versions that belong to this copy. ForMark says that it was made only because its version is one.
+	Marks   []Mark `json:"marks,omitempty"`
+	ForMark bool   `json:"forMark,omitempty"`
+
 	settings.Portable
 }
 
-func (m Metadata) location() Location { return Location{Name: m.Name, DirOwners: m.DirOwners} }
+func (m Metadata) location() Location {
+	return Location{Name: m.Name, DirOwners: m.DirOwners, Owner: m.Owner, BucketRules: m.BucketRules, Revision: m.Revision}
+}
 
 func metadataOf(rec catalog.Medium, version medium.Version, layout ingest.Layout) Metadata {
 	return Metadata{

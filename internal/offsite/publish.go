@@ -11,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/remote"
 	"github.com/atollstore/atoll/internal/retry"
 )
@@ -56,7 +57,7 @@ func (r *Runner) publish(ctx context.Context) {
 }
 
 func (r *Runner) publishTo(ctx context.Context, rec catalog.Remote) {
-	p := &publisher{cat: r.cat, remote: rec, leases: map[string]time.Time{}}
+	p := &publisher{cat: r.cat, keys: r.opts.Media.MediumOptions().Keys, remote: rec, leases: map[string]time.Time{}}
 	for pause := leadEvery; retry.Sleep(ctx, pause) == nil; {
 		if !r.opts.Leads() || r.cat.State().Restored != nil {
 			p.surveyed, pause = time.Time{}, leadEvery // Another leader may change the labels.
@@ -73,6 +74,7 @@ func (r *Runner) publishTo(ctx context.Context, rec catalog.Remote) {
 // media, the leases of its restores, and its description. It opens the store only when something is due.
 type publisher struct {
 	cat      *catalog.Catalog
+	keys     *crypt.Keyring
 	remote   catalog.Remote
 	store    *Store // store is nil until a pass needs it.
 	surveyed time.Time

@@ -10,10 +10,11 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
-// describePerEntry lengthens the pause between two reads of all users and directories.
+// describePerEntry lengthens the pause between two reads of all users, directories and access keys.
 const describePerEntry = time.Millisecond
 
 // described is what a publisher knows of the cluster's description in its store.
@@ -29,7 +30,7 @@ func (p *publisher) updateCluster(ctx context.Context, st *catalog.State) error 
 	if len(p.media) == 0 || time.Now().Before(p.cluster.notBefore) {
 		return nil
 	}
-	c, err := describeCluster(ctx, p.cat, p.remote)
+	c, err := describeCluster(ctx, p.cat, p.keys, p.remote)
 	if err != nil {
 		return err
 	}
@@ -55,7 +56,7 @@ func (p *publisher) updateCluster(ctx context.Context, st *catalog.State) error 
 }
 
 // describeCluster returns the description that belongs in a store.
-func describeCluster(ctx context.Context, cat *catalog.Catalog, store catalog.Remote) (*Cluster, error) {
+func describeCluster(ctx context.Context, cat *catalog.Catalog, keys *crypt.Keyring, store catalog.Remote) (*Cluster, error) {
 	users, err := cat.Users(ctx)
 	if err != nil {
 		return nil, err
@@ -64,7 +65,14 @@ func describeCluster(ctx context.Context, cat *catalog.Catalog, store catalog.Re
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{Format: clusterFormat, Rules: savedRules(cat.State(), store.Name)}
+	st := cat.State()
+	c := &Cluster{Format: clusterFormat, Rules: savedRules(st, store.Name), Settings: settings.OverrideValues(st.Overrides)}
+	if c.LeftOut, err = countLeftOut(ctx, cat); err != nil {
+		return nil, err
+	}
+	if c.AccessKeys, err = usableKeys(ctx, cat, keys, users); err != nil {
+		return nil, err
+	}
 	for _, u := range users {
 		if u.Rev != 0 { // Root has no record until it is changed.
 			c.Users = append(c.Users, User{
@@ -76,9 +84,52 @@ func describeCluster(ctx context.Context, cat *catalog.Catalog, store catalog.Re
 		c.Directories = append(c.Directories, Directory{Path: d.Path, Owner: d.Owner})
 	}
 	if store.KeyFile == "" {
+		c.LeftOut.AccessKeys = len(c.AccessKeys)
 		c.dropLogins()
 	}
 	return c, nil
+}
+
+// usableKeys returns the access keys that clients can use. If this server cannot decrypt one, it
+// fails, so that the stored description keeps the key.
+func usableKeys(ctx context.Context, cat *catalog.Catalog, ring *crypt.Keyring, users []catalog.User) (usable []catalog.CarriedKey, err error) {
+	keys, err := cat.AccessKeys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	byName := map[string]catalog.User{}
+	for _, u := range users {
+		byName[u.Name] = u
+	}
+	for _, k := range keys {
+		if !k.Usable(byName[k.User]) {
+			continue
+		}
+		carried, err := k.Carried(ring)
+		if err != nil {
+			return nil, err
+		}
+		usable = append(usable, carried)
+	}
+	return usable, nil
+}
+
+// countLeftOut counts what no store keeps, and an operator has to set up again.
+func countLeftOut(ctx context.Context, cat *catalog.Catalog) (*LeftOut, error) {
+	ports, err := cat.RedisPorts(ctx)
+	st := cat.State()
+	l := &LeftOut{Remotes: max(len(st.Remotes)-1, 0), Mirrors: len(st.Mirrors), RedisPorts: len(ports)}
+	for _, c := range st.Certificates {
+		if c.User != "" {
+			l.UserCertificates++
+		}
+	}
+	for _, n := range st.Nodes {
+		if n.Label != "" {
+			l.NodeClasses++
+		}
+	}
+	return l, err
 }
 
 // savedRules returns all rules, as the store of a remote keeps them.

@@ -50,7 +50,7 @@ func (l Listing) neededBy(j catalog.RemoteJob) []string {
 	}
 	for _, h := range l.media {
 		if last, found := h.copyByID(j.CopyID); found {
-			for _, c := range filter(earlierCopies(h.copies, last), func(c Copy) bool { return c.Meta.Scheduled }) {
+			for _, c := range filter(copiesToRestore(h.copies, last, j), func(c Copy) bool { return c.Meta.Scheduled || c.Meta.ForMark }) {
 				ids = append(ids, c.ID)
 			}
 		}
@@ -78,7 +78,7 @@ func (s *Store) copiesToLease(ctx context.Context, j catalog.RemoteJob) ([]strin
 // remote and rate. It returns ErrNotExist if there is none.
 func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.RemoteJob) (catalog.RemoteJob, error) {
 	for id, failed := range cat.State().RemoteJobs {
-		same := failed.Medium == want.Medium && failed.CopyID == want.CopyID && failed.Versions == want.Versions
+		same := failed.Medium == want.Medium && failed.CopyID == want.CopyID && failed.Versions == want.Versions && failed.MarkedOnly == want.MarkedOnly
 		if !same || !failed.Active() && !resumable(failed) {
 			continue
 		}

@@ -56,7 +56,7 @@ func (v *versionRestore) run(ctx context.Context, last Copy) error {
 	if err != nil {
 		return err
 	}
-	earlier, pending := earlierCopies(list.Copies(), last), 0
+	earlier, pending := copiesToRestore(list.Copies(), last, v.job.RemoteJob), 0
 	for i, c := range earlier {
 		if restored[c.ID] {
 			pending = i + 1
@@ -81,10 +81,12 @@ func (v *versionRestore) run(ctx context.Context, last Copy) error {
 			v.job.note("left out the earlier version %s: %v", c.Label(), err)
 		}
 	}
-	if v.filled {
-		return nil
+	if !v.filled {
+		if err := v.restoreVersion(ctx, last); err != nil {
+			return err
+		}
 	}
-	return v.restoreVersion(ctx, last)
+	return v.restoreMarks(ctx, append(earlier, last), last.Meta.Marks)
 }
 
 func lostCopy(err error) bool {

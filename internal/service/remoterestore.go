@@ -24,6 +24,7 @@ import (
 // RestoreFromRemote implements api.Remotes. Named copies are all checked before the first is
 // started. With q.All, what cannot be restored is left out with a note.
 func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromRemoteRequest) (*atollv1.RemoteTasks, error) {
+	q.All = q.All || q.Live
 	if q.All == (len(q.Copies) > 0) || q.NewName != "" && len(q.Copies) != 1 {
 		return nil, fmt.Errorf("restore: want either copies or all, and a new name only for a single copy: %w", atoll.ErrInvalid)
 	}
@@ -88,7 +89,7 @@ func (b *Backend) newChooser(ctx context.Context, store *offsite.Store, q *atoll
 		return ch, err
 	}
 	ch.Now, ch.Origins = time.Now(), map[string]string{}
-	ch.AllowHoles, ch.NewName = q.AllowHoles, q.NewName
+	ch.AllowHoles, ch.NewName, ch.Live = q.AllowHoles, q.NewName, q.Live
 	if q.At != nil {
 		ch.At = q.At.AsTime()
 	}
@@ -168,7 +169,7 @@ func (b *Backend) planRestore(ctx context.Context, store *offsite.Store, q *atol
 		if slices.ContainsFunc(plan.Copies, func(other offsite.Copy) bool { return other.Location.Name == name }) {
 			return plan, fmt.Errorf("two copies would both be restored as %q: %w", name, atoll.ErrInvalid)
 		}
-		if _, err := b.checkRestoreTarget(ctx, name, cmp.Or(c.Meta.Owner, catalog.Root)); err != nil {
+		if _, err := b.checkRestoreTarget(ctx, name, recordedOwner(q, c)); err != nil {
 			return plan, err
 		}
 		plan.Copies, plan.Notes = append(plan.Copies, c), append(plan.Notes, notes...)
@@ -238,9 +239,19 @@ func (b *Backend) checkRestoreTarget(ctx context.Context, name, owner string) (a
 	return 0, api.WithHint(fmt.Errorf("%s: %w", naming.Called(rec), atoll.ErrExist), "a restore never overwrites; choose another name with --as")
 }
 
+// versionsToRestore says whether a restore brings earlier versions, and whether only the marked ones.
+func (b *Backend) versionsToRestore(q *atollv1.RestoreFromRemoteRequest, c offsite.Copy) (versions, markedOnly bool) {
+	markedOnly = q.All && !q.Versions && c.NeedsMarks() && b.cat.State().Cluster.Level >= catalog.LevelRules
+	return q.Versions || markedOnly, markedOnly
+}
+
 // startRestore creates the medium for a copy, and adds the task that fills it to out.
 func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, out *atollv1.RemoteTasks) (atoll.MediumID, error) {
-	m := catalog.Medium{Name: cmp.Or(q.NewName, c.Location.Name), Owner: cmp.Or(c.Meta.Owner, catalog.Root), RestoredFrom: c.Medium, RestoredCopy: c.ID}
+	m := catalog.Medium{Name: cmp.Or(q.NewName, c.Location.Name), RestoredFrom: c.Medium, RestoredCopy: c.ID}
+	notes, err := b.restoreAccess(ctx, q, c, &m)
+	if err != nil {
+		return 0, err
+	}
 	abandoned, err := b.checkRestoreTarget(ctx, m.Name, m.Owner)
 	if err == nil && abandoned != 0 {
 		if resumed, err := b.resumeRestore(ctx, q, c, abandoned, out); resumed || err != nil {
@@ -251,7 +262,7 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	if err = cmp.Or(err, catalog.CheckUserName(m.Owner), ingest.Incomplete(b.cat, &m, c.Meta.Layout, "remote "+q.Remote)); err != nil {
 		return 0, err
 	}
-	asked, notes := c.Meta.Settings(), []string(nil)
+	asked := c.Meta.Settings()
 	if asked.Redundancy, err = b.redundancy(cmp.Or(q.Redundancy, c.Meta.Redundancy), 0); err != nil {
 		if asked.Redundancy, err = b.redundancy("", 0); err != nil {
 			return 0, err
@@ -279,9 +290,10 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	if err != nil {
 		return 0, naming.Named(naming.Taken("restore "+naming.KindName(m.Kind), m.Name, err), m)
 	}
+	versions, markedOnly := b.versionsToRestore(q, c)
 	started, err := b.startJobs(ctx, catalog.RemoteJob{
 		Kind: catalog.JobRestore, Remote: q.Remote, Medium: rec.ID, Name: rec.Name, Version: c.Meta.Version, CopyID: c.ID, Rate: q.Rate, Total: c.Meta.Used,
-		AllowHoles: q.AllowHoles, Versions: q.Versions,
+		AllowHoles: q.AllowHoles, Versions: versions, MarkedOnly: markedOnly,
 	})
 	if err != nil {
 		return 0, err

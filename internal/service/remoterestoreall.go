@@ -22,7 +22,7 @@ import (
 // maxClusterNotes bounds the notes about users, directories and rules.
 const maxClusterNotes = 1000
 
-// clusterRestore creates the users, directories and rules of a stored description. It changes
+// clusterRestore creates the users, access keys, settings, directories and rules of a stored description. It changes
 // nothing that exists, and an entry that fails does not stop the others.
 type clusterRestore struct {
 	b      *Backend
@@ -52,6 +52,9 @@ func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, q *a
 	if len(out.Cluster.Users) > 0 && !store.Encrypted() {
 		r.note(`an unencrypted store keeps no passwords or admins: see "atoll user passwd"`)
 	}
+	for _, note := range c.LeftOut.Notes() {
+		r.note("%s", note)
+	}
 	for _, d := range c.Directories {
 		if r.leaveOut(r.restoreDirectory(ctx, d)); ctx.Err() != nil {
 			return
@@ -77,8 +80,8 @@ func (r *clusterRestore) leaveOut(err error) {
 	}
 }
 
-// restoreUsers restores a cluster's users once, so that a repeated restore does not bring back one
-// that was removed since. A cluster in use takes administrators only from a cluster that was named.
+// restoreUsers restores a cluster's users, access keys and settings once, so that a repeated restore does
+// not bring back one that was removed since. A cluster in use takes administrators only from a cluster that was named.
 func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, named bool) error {
 	rec, err := r.b.cat.Remote(ctx, r.remote)
 	if err != nil {
@@ -112,7 +115,15 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 			}
 		}
 	}
-	if complete {
+	again, trusted := rec.UsersFrom == c.ID, named || !inUse
+	if !again {
+		r.restoreSettings(ctx, c, trusted)
+	}
+	failures := r.out.Cluster.Omitted
+	if err := r.restoreKeys(ctx, c, again, trusted); err != nil {
+		return err
+	}
+	if complete && r.out.Cluster.Omitted == failures {
 		_, err = r.b.cat.UpdateRemote(ctx, r.remote, func(rec *catalog.Remote) { rec.UsersFrom = c.ID })
 	}
 	return err
@@ -123,10 +134,7 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 		Name: saved.Name, Hash: saved.Hash, Strict: saved.Strict, Admin: saved.Admin,
 		Quota: max(saved.Quota, 0), Directory: saved.Directory, Created: saved.Created,
 	}
-	err := cmp.Or(r.b.checkNewUser(ctx, u.Name), checkNotAdmin(u))
-	if u.Directory != "" {
-		err = cmp.Or(err, catalog.ValidateDirectory(u.Directory))
-	}
+	err := r.b.checkForeignUser(ctx, u)
 	if err != nil {
 		return err
 	}
@@ -145,6 +153,25 @@ func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) er
 		r.note("user %q is left as it is, and owns the restored media of that user", u.Name)
 	}
 	return err
+}
+
+// restoreSettings sets what is not set here. Unless the description is trusted, it only names the values.
+func (r *clusterRestore) restoreSettings(ctx context.Context, c *offsite.Cluster, trusted bool) {
+	have := settings.OverrideValues(r.b.cat.State().Overrides)
+	for _, name := range slices.Sorted(maps.Keys(c.Settings)) {
+		switch value := c.Settings[name]; {
+		case have[name] == value:
+		case have[name] != "":
+			r.note("setting %.40q is left as it is; it was %.40q", name, value)
+		case !trusted:
+			r.note("passed over: setting %.40q, which was %.40q: this cluster has media of its own", name, value)
+		default:
+			_, err := r.b.SetConfig(ctx, &atollv1.SetConfigRequest{Name: name, Value: value})
+			if r.leaveOut(err); err == nil {
+				r.out.Cluster.Settings = append(r.out.Cluster.Settings, name+"="+value)
+			}
+		}
+	}
 }
 
 func (r *clusterRestore) restoreDirectory(ctx context.Context, d offsite.Directory) error {

@@ -21,8 +21,9 @@ func (b *Backend) resumeRestore(ctx context.Context, q *atollv1.RestoreFromRemot
 			return false, err
 		}
 	}
+	versions, markedOnly := b.versionsToRestore(q, c)
 	j, err := offsite.ResumeRestore(ctx, b.cat, catalog.RemoteJob{
-		Remote: q.Remote, Medium: id, Name: rec.Name, CopyID: c.ID, Rate: q.Rate, AllowHoles: q.AllowHoles, Versions: q.Versions,
+		Remote: q.Remote, Medium: id, Name: rec.Name, CopyID: c.ID, Rate: q.Rate, AllowHoles: q.AllowHoles, Versions: versions, MarkedOnly: markedOnly,
 	})
 	if err != nil {
 		return false, unlessMissing(err)

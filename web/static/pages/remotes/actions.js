@@ -106,7 +106,7 @@ export async function restoreAll(remote, copies) {
   const clusters = [...new Set(copies.flatMap(copy => copy.source?.split('/')[0] || []))]
   return ask({
     title: `Restore everything from ${remote}`,
-    note: 'This restores the media, users, directories and rules that are missing here. The rules stay paused until you resume them.',
+    note: 'This restores the media, users, access keys, settings, directories and rules that are missing here. The rules stay paused until you resume them.',
     button: 'Restore',
     fields: [
       clusters.length > 1 && { name: 'cluster', label: 'From cluster', options: ['', ...clusters].map(id => [id, id.slice(0, 8) || 'Any']) },
