@@ -331,6 +331,9 @@ func (g *Manager) remove(ctx context.Context, m catalog.Mirror) error {
 			return err
 		}
 	}
+	if err := g.detachKeys(ctx, m); err != nil {
+		return err
+	}
 	if _, err := g.find(ctx, m.Name, m.ID); err != nil {
 		return err
 	}

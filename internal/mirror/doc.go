@@ -27,4 +27,6 @@
 //	    transfer writable nor discards what clients wrote before a demotion (marks.go) or after a promotion.
 //	MR8  A conflict is judged from both records as they were at one moment, and enters each only if its
 //	    role and current snapshot are still those (conflict.go). No decision about data depends on it.
+//	MR9  A snapshot is published only after the rules, owners and access keys of its buckets (buckets.go). A
+//	    cluster accepts no key that a mirror has brought, and gets no user, until that mirror is promoted.
 package mirror

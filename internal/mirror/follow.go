@@ -88,7 +88,7 @@ func (g *Manager) catchUp(ctx context.Context, m catalog.Mirror, p *peer, restar
 		if err := requireFollower(m); err != nil {
 			return err
 		}
-		offer, err := p.exchange(ctx, m, &atollv1.ExchangeMirrorRequest{Advance: true, Restart: restart})
+		offer, err := p.exchange(ctx, m, &atollv1.ExchangeMirrorRequest{Advance: true, Restart: restart, WantBuckets: true})
 		if errors.Is(err, atoll.ErrConflict) && round < maxRounds/2 { // Another server has asked at the same time.
 			continue
 		}
@@ -198,6 +198,9 @@ func (g *Manager) accept(ctx context.Context, m catalog.Mirror, offer *atollv1.E
 			}
 		}
 	})
+	if err == nil {
+		err = g.followBuckets(ctx, m, offer)
+	}
 	if err != nil {
 		return err
 	}

@@ -38,6 +38,8 @@ type Control interface {
 	PolicyFor(redundancy string) (catalog.Policy, error)
 	// CheckReserved refuses a name that is reserved for another user than owner.
 	CheckReserved(ctx context.Context, path, owner string) error
+	// EnsureUser returns the user with u's name, and creates u if there is none.
+	EnsureUser(ctx context.Context, u catalog.User) (catalog.User, error)
 }
 
 // Options are what a Manager needs.

@@ -178,9 +178,12 @@ func (g *Manager) promote(ctx context.Context, m catalog.Mirror, force bool) (er
 			}
 		}
 		_, err := g.align(ctx, m)
+		if err == nil {
+			err = g.activateKeys(ctx, m)
+		}
 		return func(m *catalog.Mirror) {
 			setRole(m, catalog.MirrorSource)
-			m.Bytes, m.Kept = 0, ""
+			m.Bytes, m.Kept, m.Owners = 0, "", nil
 		}, err
 	})
 }

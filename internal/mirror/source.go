@@ -39,6 +39,15 @@ import (
 // The pages of a file system or database are those of the volume that it lies in, so a follower
 // refuses a format level above its own.
 //
+// With the newest snapshot, a follower that asks for it gets JSON about the buckets. Releases up to 0.3.0
+// neither ask nor answer, and the follower's buckets then stay as they are.
+//
+//	format   1; a follower ignores another
+//	buckets  [{index, name, enabled, owner, rules}] for each medium that is or was a bucket: its place in
+//	         the mirror, its name, whether it is one now, {name, strict, directory} of its owner, and the
+//	         text of its policy, tags, and rules for CORS and expiry
+//	keys     the access keys that reach them, as in the description of a cluster in a store
+//
 // In either role, a cluster that has a remote for the other reads that one's side with ListMirrors. If
 // it shows another problem than the two sides have, the caller corrects it with ReportMirror.
 
@@ -109,6 +118,11 @@ func (g *Manager) ExchangeMirror(ctx context.Context, r *atollv1.ExchangeMirrorR
 		return nil, err
 	}
 	out.Role, out.Newest, out.Time = string(m.Role), m.Current().ID, timestamppb.New(m.Current().Time)
+	if r.WantBuckets && out.Newest != out.Base {
+		if out.Buckets, err = g.offerBuckets(ctx, m); err != nil { // The data must flow nevertheless.
+			g.log.Warn("rules and access keys of a mirror's buckets not sent; retrying with the next snapshot", "mirror", m.Name, "err", err)
+		}
+	}
 	return out, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -27,6 +28,7 @@ func TestBucketsAreFileSystems(t *testing.T) {
 	west := startCluster(t, "--key-file", clienttest.WriteKeys(t, filepath.Join(t.TempDir(), "key"), "one"))
 	t.Run("restored copy", func(t *testing.T) { east.restoreIn(t, west) })
 	t.Run("mirror", func(t *testing.T) { east.mirrorIn(t, west) })
+	t.Run("promoted mirror", func(t *testing.T) { east.promoteIn(t, west) })
 	t.Run("erasure coding", east.erasureCoded)
 	t.Run("encryption", west.encrypted)
 	t.Run("mount at the primary", func(t *testing.T) { east.mounted(t, "near", east.primary) })
@@ -111,6 +113,48 @@ func (c *cluster) mirrorIn(t *testing.T, other *cluster) {
 	follower.wantContent("last", "at the source")
 	follower.want(200, "PUT", "new", "written")
 	follower.at(other.primary).wantContent("new", "written")
+}
+
+// promoteIn follows mirrorIn, whose remote it uses. Only the source has the user carol.
+func (c *cluster) promoteIn(t *testing.T, other *cluster) {
+	ctx, ok := t.Context(), clienttest.Succeeds(t)
+	sync := func(name string) { ok(other.root.Mirrors.SyncMirror(ctx, &atollv1.SyncMirrorRequest{Name: name})) }
+	ok(c.root.Users.CreateUser(ctx, &atollv1.CreateUserRequest{Name: "carol", Password: "c"}))
+	b := c.bucket(t, "site")
+	c.bucket(t, "ended")
+	for _, name := range []string{"site", "ended"} {
+		ok(other.root.Mirrors.CreateMirror(ctx, &atollv1.CreateMirrorRequest{Name: name, Remote: "source", Media: []string{name}}))
+	}
+	ok(c.root.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "site", Owner: "carol"}))
+	key := func(r *atollv1.CreateAccessKeyRequest) client { return c.newKey(t, r).in(b.bucket) }
+	carol, revoked := key(&atollv1.CreateAccessKeyRequest{User: "carol"}), key(&atollv1.CreateAccessKeyRequest{User: "carol"})
+	reader, admin := key(&atollv1.CreateAccessKeyRequest{Bucket: "site", ReadOnly: true}), key(&atollv1.CreateAccessKeyRequest{})
+	ofEnded := key(&atollv1.CreateAccessKeyRequest{User: "alice", Bucket: "ended"})
+	clienttest.Eventually(t, "carol owns the bucket", func() bool { r, _ := carol.do("GET", "?policy", ""); return r.status == 404 })
+	wantRules := carol.putRules()
+	sync("site")
+	sync("ended")
+	carol.at(other.gateway).want("InvalidAccessKeyId", "GET", "www/page", "")
+	wantEqual(t, "the follower's owner", other.ownerOf(t, "site"), "carol")
+	keys, err := other.primary.Env().Catalog.AccessKeys(ctx)
+	noError(t, err)
+	wantEqual(t, "a key is on standby", slices.ContainsFunc(keys, func(k catalog.AccessKey) bool { return k.ID == ofEnded.id }), true)
+	ok(other.root.Mirrors.RemoveMirror(ctx, &atollv1.RemoveMirrorRequest{Name: "ended"}))
+	keys, err = other.primary.Env().Catalog.AccessKeys(ctx)
+	noError(t, err)
+	wantEqual(t, "it outlasts its mirror", slices.ContainsFunc(keys, func(k catalog.AccessKey) bool { return k.ID == ofEnded.id }), false)
+
+	ok(c.root.S3.RevokeAccessKey(ctx, &atollv1.RevokeAccessKeyRequest{Id: revoked.id}))
+	sync("site")
+	ok(other.root.Mirrors.PromoteMirror(ctx, &atollv1.PromoteMirrorRequest{Name: "site", Force: true}))
+	carol, reader = carol.at(other.primary), reader.at(other.primary)
+	wantRules(carol)
+	carol.want(200, "PUT", "new", "written")
+	reader.wantContent("new", "written")
+	reader.want(403, "PUT", "new", "refused")
+	for _, refused := range []client{revoked, admin} {
+		refused.at(other.primary).want("InvalidAccessKeyId", "GET", "new", "")
+	}
 }
 
 // largeSize is enough for a server to try reading from its own disks.
