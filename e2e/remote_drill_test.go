@@ -38,7 +38,8 @@ func TestRemoteDrill(t *testing.T) {
 	writeLogin(t, login, s3.AccessKey, s3.SecretKey)
 	add := []string{"remote", "add", "vault", config.Address, "--region", s3.Region, "--key-file", key}
 
-	old := startServer(t, "--redis", fmt.Sprint("127.0.0.1:", freePorts(t, 1)))
+	endpoint := fmt.Sprint("127.0.0.1:", freePorts(t, 1)) // The S3 clients know only this address.
+	old := startServer(t, "--redis", fmt.Sprint("127.0.0.1:", freePorts(t, 1)), "--s3", endpoint)
 	gateway := (&cluster{t: t, all: []*server{old}}).join("gateway")
 	old.atoll("remote", "keygen", key)
 	drillRefusals(old, s3, add, secrets)
@@ -85,6 +86,7 @@ func TestRemoteDrill(t *testing.T) {
 	if copies := old.copies("vault", "vm/disk"); copies[len(copies)-1].SentBytes > 8<<20 {
 		t.Errorf("the last copy is not incremental: %+v", copies)
 	}
+	apps := startDrillApps(old, endpoint, config, key)
 	old.mentions("intact", "remote", "verify", "vault", "--read")
 
 	shown := old.atoll("remote", "ls", "-o", "json") + old.atoll("events", "-o", "jsonl") + old.atoll("task", "ls", "--all", "-o", "json")
@@ -104,11 +106,12 @@ func TestRemoteDrill(t *testing.T) {
 	}
 
 	// The new cluster has the address, the key, and the credentials in its environment.
-	fresh := newServer(t, "--redis", fmt.Sprint("127.0.0.1:", freePorts(t, 1)))
+	fresh := newServer(t, "--redis", fmt.Sprint("127.0.0.1:", freePorts(t, 1)), "--s3", endpoint)
 	fresh.env = append(fresh.env, "AWS_ACCESS_KEY_ID="+s3.AccessKey, "AWS_SECRET_ACCESS_KEY="+s3.SecretKey)
 	fresh.start()
 	fresh.atoll(append(add, "--read-only")...)
-	fresh.atoll("remote", "restore", "vault", "--all")
+	fresh.atoll("remote", "restore", "vault", "--all", "--live")
+	apps.verify(fresh)
 	if got := drillContents(fresh, ""); !slices.Equal(got, newest) {
 		t.Errorf("restored\n%q, want\n%q", got, newest)
 	}
