@@ -29,6 +29,8 @@ type Backend interface {
 	Nodes(ctx context.Context) ([]*atollv1.Node, error)
 	SetNode(ctx context.Context, req *atollv1.SetNodeRequest) (*atollv1.Node, error)
 	ListLosses(ctx context.Context, req *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error)
+	AdoptSegments(ctx context.Context, req *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error)
+	DiscardSegments(ctx context.Context, req *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error)
 	AddDisk(ctx context.Context, req *atollv1.AddDiskRequest) (*atollv1.Node, error)
 	FinalizeUpgrade(ctx context.Context, req *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
 	Config(ctx context.Context) ([]*atollv1.Setting, error)
@@ -297,6 +299,8 @@ func limitOf(procedure string) time.Duration {
 	case atollv1connect.MirrorServiceSyncMirrorProcedure, atollv1connect.MirrorServicePromoteMirrorProcedure, atollv1connect.MirrorServiceResyncMirrorProcedure:
 		return longCall
 	case atollv1connect.ClusterServiceListLossesProcedure, atollv1connect.ClusterServiceSetNodeProcedure: // They may read all manifests.
+		return longCall
+	case atollv1connect.ClusterServiceAdoptSegmentsProcedure, atollv1connect.ClusterServiceDiscardSegmentsProcedure:
 		return longCall
 	}
 	return otherCall

@@ -20,6 +20,7 @@ const (
 	DefectInDoubt      DefectCode = "medium-in-doubt"     // The medium does not open: too few replicas confirm its last writes.
 	DefectIncomplete   DefectCode = "medium-incomplete"   // Some of its segments lack replicas or shards.
 	DefectWeakParent   DefectCode = "clone-redundancy"    // A clone shares data that has less redundancy than it asks for.
+	DefectUnclaimed    DefectCode = "segments-unclaimed"  // Nodes hold segments of a medium that has no record.
 )
 
 // DefectKey identifies a defect.
@@ -52,7 +53,8 @@ func parseDefectKey(key string) (DefectKey, error) {
 	return DefectKey{id, DefectCode(code)}, nil
 }
 
-// SetDefect records a defect, unless the medium is gone. It returns ErrTooLarge beyond MaxDefects.
+// SetDefect records a defect, unless the medium is gone; for DefectUnclaimed, unless it has a record.
+// It returns ErrTooLarge beyond MaxDefects.
 func (c *Catalog) SetDefect(ctx context.Context, k DefectKey, d Defect) error {
 	others := 0
 	for have := range c.State().Defects {
@@ -67,9 +69,11 @@ func (c *Catalog) SetDefect(ctx context.Context, k DefectKey, d Defect) error {
 		d.Since = now()
 	}
 	w, key := c.mark(), defectKey(k)
-	return c.changeState(ctx, w, Txn{
-		If: []Cmp{{Key: recordKey(k.Medium), Kind: IfExists}}, Then: []Op{{Key: key, Value: encode(w, d)}}, Read: []string{key},
-	})
+	record := Cmp{Key: recordKey(k.Medium), Kind: IfExists}
+	if k.Code == DefectUnclaimed {
+		record = Cmp{Key: record.Key}
+	}
+	return c.changeState(ctx, w, Txn{If: []Cmp{record}, Then: []Op{{Key: key, Value: encode(w, d)}}, Read: []string{key}})
 }
 
 // ClearDefect removes a defect if State shows it.

@@ -18,6 +18,11 @@ func comparing() Cmp { return Cmp{Key: keyRestored, Kind: IfExists} }
 
 // PutFoundCopyset records the members of a copyset, old or unknown, as nodes show them.
 func (c *Catalog) PutFoundCopyset(ctx context.Context, set Copyset) error {
+	return c.putCopyset(ctx, set, true)
+}
+
+// putCopyset records a copyset's members. With restored, it does so only while State.Restored stands.
+func (c *Catalog) putCopyset(ctx context.Context, set Copyset, restored bool) error {
 	ctx, done := bound(ctx)
 	defer done()
 	for range maxRaces {
@@ -27,7 +32,10 @@ func (c *Catalog) PutFoundCopyset(ctx context.Context, set Copyset) error {
 		}
 		w := c.mark()
 		next := Copyset{ID: set.ID, Nodes: set.Nodes, Version: set.Version + 1, Data: set.Data}
-		t := Txn{If: []Cmp{comparing(), {Key: got[0].Key, Rev: got[0].Mod}, {Key: got[1].Key, Rev: got[1].Mod}}, Read: []string{got[0].Key, keyRestored}}
+		t := Txn{If: []Cmp{{Key: got[0].Key, Rev: got[0].Mod}, {Key: got[1].Key, Rev: got[1].Mod}}, Read: []string{got[0].Key, keyRestored}}
+		if restored {
+			t.If = append(t.If, comparing())
+		}
 		var old Copyset
 		if got[0].Mod != 0 {
 			if err := decode(got[0], &old); err != nil {
@@ -73,7 +81,7 @@ func (c *Catalog) PutFoundCopyset(ctx context.Context, set Copyset) error {
 			c.await(ctx, res.Rev)
 			return nil
 		}
-		if res.Got[1].Mod == 0 {
+		if restored && res.Got[1].Mod == 0 {
 			return fmt.Errorf("record copyset %v: %w", set.ID, errCompared)
 		}
 	}
@@ -176,6 +184,10 @@ func (c *Catalog) putFoundMedium(ctx context.Context, m Medium) (Medium, error) 
 	}
 	if err == nil {
 		old.Owner, old.Size, old.Policy, old.Props = m.Owner, m.Size, m.Policy, m.Props
+		old.FormerCodes = m.FormerCodes
+		if m.Parent == nil { // It was flattened, and its parent may be gone.
+			old.Parent, old.Ancestors = nil, nil
+		}
 		if old.State == MediumLive {
 			old.Name = m.Name
 		}
@@ -184,6 +196,11 @@ func (c *Catalog) putFoundMedium(ctx context.Context, m Medium) (Medium, error) 
 	if !errors.Is(err, atoll.ErrNotExist) {
 		return Medium{}, err
 	}
+	return c.insertFound(ctx, m, Head{Medium: m.ID, Next: m.Base()}, comparing())
+}
+
+// insertFound creates a live medium with a head, and a clone's pin on its parent, if cond holds.
+func (c *Catalog) insertFound(ctx context.Context, m Medium, h Head, cond ...Cmp) (Medium, error) {
 	m.State, m.Rev, m.Trash = MediumLive, 0, nil
 	if err := checkMedium(m); err != nil {
 		return Medium{}, fmt.Errorf("record medium: %w", err)
@@ -195,7 +212,8 @@ func (c *Catalog) putFoundMedium(ctx context.Context, m Medium) (Medium, error) 
 	if err != nil {
 		return Medium{}, fmt.Errorf("record medium %q: %w", m.Name, err)
 	}
-	t.If = append(t.If, comparing())
+	t.If = append(t.If, cond...)
+	t.Then[slices.IndexFunc(t.Then, func(op Op) bool { return op.Key == headKey(m.ID) })].Value = encode(w, h)
 	if m.Parent != nil {
 		t.Then = append(t.Then, Op{Key: clonePinKey(*m.Parent, m.ID), Value: encode(w, nil)})
 	}

@@ -56,6 +56,10 @@ func (c *Catalog) newNode(ctx context.Context, s *Session, n Node) (Node, bool, 
 	if n.ID == 0 {
 		n.ID = atoll.NodeID(last + 1)
 	}
+	awaited, err := c.awaitedRev(ctx, n.ID)
+	if err != nil {
+		return Node{}, false, err
+	}
 	last = max(last, uint32(n.ID))
 	n.Process, n.Rev = s.ID(), 0
 	if n.State == "" {
@@ -66,7 +70,7 @@ func (c *Catalog) newNode(ctx context.Context, s *Session, n Node) (Node, bool, 
 	}
 	w := c.mark()
 	res, ok, err := c.commit(ctx, w, Txn{
-		If: []Cmp{{Key: keyLastNode, Rev: rev}, {Key: diskKey(n.Disk)}, {Key: nodeKey(n.ID)}, s.alive()},
+		If: []Cmp{{Key: keyLastNode, Rev: rev}, {Key: diskKey(n.Disk)}, {Key: nodeKey(n.ID), Rev: awaited}, s.alive()},
 		Then: append(s.serve(w, n),
 			Op{Key: keyLastNode, Value: encode(w, last)},
 			Op{Key: diskKey(n.Disk), Value: encode(w, n.ID)}),

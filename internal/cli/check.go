@@ -142,6 +142,9 @@ directories, if it has any. This works only for a single-server cluster.
 Without names, the check includes media in the trash and deleted media that
 clones depend on.
 
+After a restore of the metadata, status may report unclaimed segments. --adopt
+brings their medium back, and --discard deletes them.
+
 Exit code 8: damage was found that could not be repaired. Exit code 7: no damage
 was found, but the check is incomplete.`,
 		Example: `  atoll check
@@ -172,6 +175,7 @@ was found, but the check is incomplete.`,
 	f.BoolVar(&read, "read", false, "read and verify every replica, and repair damage")
 	f.StringVar(&data, "data", "", "data directory of a stopped server to check offline")
 	f.StringSliceVar(&disks, "disk", nil, "a disk of that server; repeatable (default: those under --data)")
+	a.addUnclaimedFlags(cmd)
 	cmd.ValidArgsFunction, cmd.Annotations = a.CompleteVolumes, map[string]string{listedKind: kindAny.listed()}
 	return cmd
 }

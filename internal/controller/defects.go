@@ -35,7 +35,11 @@ func (h *judge) defects() {
 			h.problems = append(h.problems, last)
 		}
 		if more := n - namedDefects; more > 0 {
-			h.add(last.Severity, string(code), `"atoll check" goes through all media`, "%d more %s %s", more, plural(more, "medium", "media"), Affliction(string(code), more))
+			fix := `"atoll check" goes through all media`
+			if code == catalog.DefectUnclaimed {
+				fix = "adopt or discard the others, and status names these"
+			}
+			h.add(last.Severity, string(code), fix, "%d more %s %s", more, plural(more, "medium", "media"), Affliction(string(code), more))
 		}
 		keys = keys[n:]
 	}
@@ -83,6 +87,9 @@ func defectProblem(code catalog.DefectCode, d catalog.Defect) catalog.Problem {
 	case catalog.DefectWeakParent:
 		p.Text = name + " shares data that has less redundancy than it asks for"
 		p.Fix = fmt.Sprintf(`run "atoll flatten %s" and delete its earlier versions, or give it and its parent the same redundancy`, catalog.Operand(d.Name))
+	case catalog.DefectUnclaimed: // The name is the medium's ID.
+		p.Text = "nodes hold segments of the unknown medium " + d.Name
+		p.Fix = fmt.Sprintf(`"atoll check --adopt %s" brings it back; "atoll check --discard %[1]s" deletes them`, d.Name)
 	default: // A newer server recorded the defect.
 		p.Text, p.Fix = fmt.Sprintf("%s has the problem %s", name, code), verify
 	}
@@ -108,6 +115,8 @@ func Affliction(code string, n int) string {
 		return has + "data with fewer replicas than wanted"
 	case string(catalog.DefectWeakParent):
 		return has + "shared data with less redundancy than wanted"
+	case string(catalog.DefectUnclaimed):
+		return has + "segments on the nodes, but no record"
 	case "medium-failed":
 		return "cannot be used"
 	case "medium-stalled":

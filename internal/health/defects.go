@@ -196,6 +196,9 @@ func upNodes(st *catalog.State) (up []atoll.NodeID) {
 // clear the defect.
 func (t *defectMaintainer) maintain(ctx context.Context, key catalog.DefectKey, d catalog.Defect) error {
 	s := t.s
+	if key.Code == catalog.DefectUnclaimed { // The search for unclaimed segments maintains it.
+		return nil
+	}
 	rec, err := s.cat.Medium(ctx, key.Medium)
 	gone := errors.Is(err, atoll.ErrNotExist) || err == nil && rec.State == catalog.MediumDeleting
 	if gone || key.Code == catalog.DefectRepaired && time.Since(d.Since) > repairedNote {

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/stream"
 )
@@ -25,9 +27,10 @@ import (
 
 // comparer does that, in as many tries as it takes.
 type comparer struct {
-	w     *Worker
-	began time.Time
-	said  string
+	w          *Worker
+	generation int64 // The other fields belong to the restore that made this generation.
+	began      time.Time
+	said       string
 }
 
 // compareAtOnce is how many media are looked for at a time.
@@ -35,8 +38,9 @@ const compareAtOnce = 8
 
 // run tries once; it is called every few seconds while the catalog is not compared.
 func (c *comparer) run(ctx context.Context) {
-	if c.began.IsZero() {
-		c.began = time.Now()
+	generation := c.w.cat.State().Generation
+	if c.began.IsZero() || generation != c.generation {
+		*c = comparer{w: c.w, generation: generation, began: time.Now()}
 	}
 	err := c.compare(ctx)
 	if err == nil || ctx.Err() != nil {
@@ -50,7 +54,7 @@ func (c *comparer) run(ctx context.Context) {
 
 func (c *comparer) compare(ctx context.Context) error {
 	st := c.w.cat.State()
-	if err := c.gathered(st); err != nil {
+	if err := c.gathered(st, nil); err != nil {
 		return err
 	}
 	inv, err := c.list(ctx, st)
@@ -58,10 +62,16 @@ func (c *comparer) compare(ctx context.Context) error {
 		return err
 	}
 	found, err := c.find(ctx, inv)
-	if err != nil {
+	if err := cmp.Or(c.awaitNewNodes(ctx, inv, found), err); err != nil {
 		return err
 	}
 	if err := c.record(ctx, st, inv, found); err != nil {
+		return err
+	}
+	if err := c.postponeTrash(ctx, st.Restored.At); err != nil {
+		return err
+	}
+	if err := c.w.reportUnclaimed(ctx, slices.Collect(maps.Keys(inv.media))); err != nil {
 		return err
 	}
 	if err := c.w.cat.EndCompare(ctx); err != nil {
@@ -76,14 +86,14 @@ func (c *comparer) compare(ctx context.Context) error {
 // gathered waits for the nodes. Every segment has copies on at least one node less than
 // asked for, so when fewer than that are missing, and have been for as long as makes a
 // node count as lost, the others hold everything.
-func (c *comparer) gathered(st *catalog.State) error {
+func (c *comparer) gathered(st *catalog.State, found map[atoll.MediumID]medium.Found) error {
 	var missing []atoll.NodeID
 	up := 0
 	for _, n := range st.Nodes {
 		if n.State == catalog.NodeRemoved {
 			continue
 		}
-		if n.Up && !n.Report.Silent {
+		if answers(n) {
 			up++
 		} else {
 			missing = append(missing, n.ID)
@@ -96,11 +106,58 @@ func (c *comparer) gathered(st *catalog.State) error {
 	for n := range st.Copies {
 		least = min(least, n)
 	}
+	for _, f := range found {
+		if f.Record != nil {
+			least = min(least, f.Record.Policy.Replicas)
+		}
+	}
 	if up > 0 && len(missing) < least-1 && c.waitedForNodes() {
 		return nil
 	}
 	slices.Sort(missing)
 	return fmt.Errorf("wait for nodes %v: %w", missing, atoll.ErrUnavailable)
+}
+
+// answers reports whether a node can be asked for its segments.
+func answers(n catalog.Node) bool {
+	return n.State != catalog.NodeRemoved && n.Up && !n.Report.Silent
+}
+
+// awaitNewNodes enters the nodes that the logs name and the backup does not, and fails unless the inventory has
+// enough of all nodes. Segments on the others would count as never written.
+func (c *comparer) awaitNewNodes(ctx context.Context, inv *inventory, found map[atoll.MediumID]medium.Found) error {
+	for host, ids := range inv.roster.Hosts {
+		for _, id := range ids {
+			if c.w.cat.State().Nodes[id].ID != 0 {
+				continue
+			}
+			if err := c.w.cat.AwaitNode(ctx, id, host); err != nil {
+				return err
+			}
+			if c.w.cat.State().Nodes[id].ID == 0 { // Another node has registered at the same time.
+				return fmt.Errorf("await node %v: %w", id, atoll.ErrConflict)
+			}
+		}
+	}
+	st := c.w.cat.State()
+	for id, n := range st.Nodes {
+		if answers(n) && !inv.nodes[id] {
+			return fmt.Errorf("node %v has come up during the search: %w", id, atoll.ErrConflict)
+		}
+	}
+	return c.gathered(st, found)
+}
+
+// trashAfterRestore is how long media stay in the trash after a restore, at least. One of them may have left the
+// trash since the backup, and nobody may miss it for a few days.
+const trashAfterRestore = 7 * 24 * time.Hour
+
+func (c *comparer) postponeTrash(ctx context.Context, restored time.Time) error {
+	trashed, err := c.w.cat.Trashed(ctx, 0, 0)
+	for i := 0; i < len(trashed) && err == nil; i++ {
+		err = c.w.cat.PostponeExpiry(ctx, trashed[i], restored.Add(trashAfterRestore))
+	}
+	return err
 }
 
 // waitedForNodes reports whether a node that has not registered by now counts as lost.
@@ -112,15 +169,19 @@ func (c *comparer) waitedForNodes() bool {
 type inventory struct {
 	nodes map[atoll.NodeID]bool // that were listed
 	media map[atoll.MediumID][]stream.Copy
+
+	// The search of the logs sets these fields.
+	roster  medium.Roster
+	damaged map[atoll.MediumID]error
 }
 
 func (c *comparer) list(ctx context.Context, st *catalog.State) (*inventory, error) {
-	inv := &inventory{map[atoll.NodeID]bool{}, map[atoll.MediumID][]stream.Copy{}}
+	inv := &inventory{nodes: map[atoll.NodeID]bool{}, media: map[atoll.MediumID][]stream.Copy{}}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	var errs []error
 	for _, n := range st.Nodes {
-		if n.State == catalog.NodeRemoved || !n.Up {
+		if !answers(n) {
 			continue
 		}
 		wg.Go(func() {
@@ -149,6 +210,7 @@ func (c *comparer) find(ctx context.Context, inv *inventory) (map[atoll.MediumID
 	}
 	close(todo)
 	out := map[atoll.MediumID]medium.Found{}
+	inv.damaged = map[atoll.MediumID]error{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	var errs []error
@@ -157,9 +219,13 @@ func (c *comparer) find(ctx context.Context, inv *inventory) (map[atoll.MediumID
 			for id := range todo {
 				f, err := c.findOne(ctx, id, inv.media[id])
 				mu.Lock()
-				if err == nil {
+				inv.roster = inv.roster.Newer(f.Roster)
+				switch {
+				case err == nil:
 					out[id] = f
-				} else if !errors.Is(err, errLeftovers) {
+				case errors.Is(err, medium.ErrDamagedLog) && c.waitedForNodes(): // One medium must not keep the others closed.
+					out[id], inv.damaged[id] = f, err
+				case !errors.Is(err, errLeftovers):
 					errs = append(errs, err)
 				}
 				mu.Unlock()
@@ -183,9 +249,10 @@ func (c *comparer) findOne(ctx context.Context, id atoll.MediumID, copies []stre
 		return medium.Found{}, err
 	}
 	// An unknown medium may have its manifest on nodes that are newer than the backup too.
-	deleted := rec.State == catalog.MediumDeleting || err != nil && c.waitedForNodes()
+	known := err == nil
 	f, err := medium.Find(ctx, c.w.nodes, id, base, copies)
-	if deleted && errors.Is(err, medium.ErrNoManifest) {
+	deleted := rec.State == catalog.MediumDeleting || !known && c.waitedForNodes()
+	if deleted && errors.Is(err, medium.ErrDamagedLog) {
 		c.w.log.Warn("nodes hold part of a deleted or unknown medium; leaving it out", "medium", id, "replicas", len(copies), "err", err)
 		return f, errLeftovers
 	}
@@ -242,9 +309,7 @@ func (c *comparer) recordOne(ctx context.Context, st *catalog.State, inv *invent
 		}
 		c.w.log.Info("medium newer than the backup", "medium", id, "name", rec.Name)
 	case err != nil:
-		// Less than a second of it was written, and nothing says whose it was.
-		c.w.log.Warn("nodes hold segments of an unknown medium; keeping them", "medium", id, "copies", len(inv.media[id]))
-		return nil
+		return nil // Nothing says whose the segments are, so they are reported as unclaimed.
 	}
 	if f.Key != nil { // it may have been encrypted since the backup
 		if err := c.w.cat.PutFoundKey(ctx, id, f.Key); err != nil {
@@ -252,5 +317,25 @@ func (c *comparer) recordOne(ctx context.Context, st *catalog.State, inv *invent
 		}
 	}
 	f.Doubt(c.w.cat.State(), inv.media[id])
-	return c.w.cat.PutFoundHead(ctx, f.Head)
+	if err := c.w.cat.PutFoundHead(ctx, f.Head); err != nil {
+		return err
+	}
+	return reportDamage(ctx, c.w.cat, id, inv.damaged[id])
+}
+
+// reportDamage records a defect for what medium.Find could not read, if anything.
+func reportDamage(ctx context.Context, cat *catalog.Catalog, id atoll.MediumID, damage error) error {
+	if damage == nil {
+		return nil
+	}
+	rec, err := cat.Medium(ctx, id)
+	if err != nil {
+		return err
+	}
+	detail, _, _ := strings.Cut(damage.Error(), "\n")
+	err = cat.SetDefect(ctx, catalog.DefectKey{Medium: id, Code: catalog.DefectDamaged}, mediaset.NewDefect(rec, detail))
+	if errors.Is(err, atoll.ErrTooLarge) { // Status has enough of them.
+		return nil
+	}
+	return err
 }

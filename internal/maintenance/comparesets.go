@@ -20,16 +20,12 @@ import (
 func (c *comparer) recordCopysets(ctx context.Context, st *catalog.State, inv *inventory, found map[atoll.MediumID]medium.Found) error {
 	var noted []catalog.Copyset
 	var segs []controller.FoundSegment
-	coded := len(st.Codes) > 0
 	for id, f := range found {
 		noted = append(noted, f.Sets...)
 		segs = append(segs, holdersOf(st, inv.media[id], f.Head.Dropped)...)
-		coded = coded || f.Record != nil && f.Record.Policy.SealedCode().Data > 0
 	}
-	if coded {
-		if err := c.findShards(ctx, st, segs, found); err != nil {
-			return err
-		}
+	if err := findShards(ctx, c.w.nodes, st, segs, found); err != nil {
+		return err
 	}
 	sets := controller.FoundSets(st, noted, segs, func(id atoll.NodeID) bool { return inv.nodes[id] })
 	divided := slices.ContainsFunc(sets, func(s controller.FoundSet) bool { return s.Divided })
@@ -48,7 +44,7 @@ func (c *comparer) recordCopysets(ctx context.Context, st *catalog.State, inv *i
 		return nil
 	}
 	for _, set := range sets {
-		if err := c.recordHalves(ctx, c.w.cat.State().Copysets[set.ID], set); err != nil {
+		if err := recordHalves(ctx, c.w.cat, c.w.cat.PutFoundCopyset, c.w.cat.State().Copysets[set.ID], set); err != nil {
 			return err
 		}
 	}
@@ -64,8 +60,8 @@ func runsOlderServer(st *catalog.State) bool {
 	return false
 }
 
-// recordHalves splits a set as it was found, and gives each part its members.
-func (c *comparer) recordHalves(ctx context.Context, set catalog.Copyset, found controller.FoundSet) error {
+// recordHalves splits a set as it was found, and gives each part its members through put.
+func recordHalves(ctx context.Context, cat *catalog.Catalog, put func(context.Context, catalog.Copyset) error, set catalog.Copyset, found controller.FoundSet) error {
 	if set.ID == 0 || set.Depth() != found.Depth() {
 		return fmt.Errorf("record the parts of copyset %v: %w", found.Root(), atoll.ErrConflict)
 	}
@@ -74,16 +70,16 @@ func (c *comparer) recordHalves(ctx context.Context, set catalog.Copyset, found 
 			return nil
 		}
 		set.Nodes = found.Nodes
-		return c.w.cat.PutFoundCopyset(ctx, set)
+		return put(ctx, set)
 	}
-	rest, half, err := c.w.cat.SplitCopyset(ctx, set)
+	rest, half, err := cat.SplitCopyset(ctx, set)
 	if err != nil {
 		return err
 	}
-	if err := c.recordHalves(ctx, rest, found.Halves[0]); err != nil {
+	if err := recordHalves(ctx, cat, put, rest, found.Halves[0]); err != nil {
 		return err
 	}
-	return c.recordHalves(ctx, half, found.Halves[1])
+	return recordHalves(ctx, cat, put, half, found.Halves[1])
 }
 
 // holdersOf groups a medium's replicas by segment. It leaves out what says nothing about members: the unfinished
@@ -110,7 +106,14 @@ func holdersOf(st *catalog.State, replicas []stream.Copy, dropped []atoll.Segmen
 
 // findShards looks at the segments that are on other nodes than the catalog says. Members may also have changed
 // positions among themselves, so it looks at one segment that may be coded in each 1/1024 of a copyset too.
-func (c *comparer) findShards(ctx context.Context, st *catalog.State, segs []controller.FoundSegment, found map[atoll.MediumID]medium.Found) error {
+func findShards(ctx context.Context, nodes *stream.Nodes, st *catalog.State, segs []controller.FoundSegment, found map[atoll.MediumID]medium.Found) error {
+	coded := len(st.Codes) > 0
+	for _, f := range found {
+		coded = coded || f.Record == nil || mayHoldShards(f.Record)
+	}
+	if !coded {
+		return nil
+	}
 	const samples = 1 << 10
 	sampled := map[[2]uint32]bool{}
 	all, ctx := errgroup.WithContext(ctx)
@@ -118,22 +121,26 @@ func (c *comparer) findShards(ctx context.Context, st *catalog.State, segs []con
 	for i, s := range segs {
 		set, rec := st.CopysetOf(s.ID), found[s.ID.Medium].Record
 		moved := slices.ContainsFunc(s.Holders, func(id atoll.NodeID) bool { return !slices.Contains(set.Nodes, id) })
-		mayBeCoded := set.Data > 0 || rec != nil && rec.Policy.SealedCode().Data > 0
+		mayBeCoded := set.Data > 0 || rec != nil && mayHoldShards(rec)
 		part := [2]uint32{uint32(set.ID), catalog.SplitHash(s.ID) % samples}
 		if moved || mayBeCoded && !sampled[part] {
 			sampled[part] = sampled[part] || mayBeCoded
-			all.Go(func() error { return c.findPlaces(ctx, &segs[i]) })
+			all.Go(func() error { return findPlaces(ctx, nodes, &segs[i]) })
 		}
 	}
 	return all.Wait()
 }
 
+func mayHoldShards(m *catalog.Medium) bool {
+	return m.Policy.SealedCode().Data > 0 || len(m.FormerCodes) > 0
+}
+
 // findPlaces reads from a segment's first headers whether it is coded, and which shard each holder has. It passes
 // over replicas that are empty or damaged.
-func (c *comparer) findPlaces(ctx context.Context, s *controller.FoundSegment) error {
+func findPlaces(ctx context.Context, nodes *stream.Nodes, s *controller.FoundSegment) error {
 	s.Places = map[atoll.NodeID]int{}
 	for _, id := range s.Holders {
-		shape, shard, err := c.shardAt(ctx, id, s.ID)
+		shape, shard, err := shardAt(ctx, nodes, id, s.ID)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
@@ -149,10 +156,10 @@ func (c *comparer) findPlaces(ctx context.Context, s *controller.FoundSegment) e
 	return nil
 }
 
-func (c *comparer) shardAt(ctx context.Context, id atoll.NodeID, seg atoll.SegmentID) (shape segment.Shape, shard int, err error) {
+func shardAt(ctx context.Context, nodes *stream.Nodes, id atoll.NodeID, seg atoll.SegmentID) (shape segment.Shape, shard int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 	defer cancel()
-	node, err := c.w.nodes.Node(id)
+	node, err := nodes.Node(id)
 	if err != nil {
 		return shape, 0, err
 	}

@@ -372,7 +372,7 @@ func writeGolden(t *testing.T, c *mediumtest.Cluster) (wrapped, file []byte) {
 	must(t, err)
 	var e stream.Entry
 	e.Add(segment.Record{Kind: kindPut, Blocks: 2}, nil, append(block(1, 1), block(2, 2)...))
-	must(t, o.Open(rec.ID).Append(t.Context(), catalog.Hot, &e))
+	must(t, o.Open(rec.ID).Append(t.Context(), catalog.Bulk, &e)) // The hot lane begins with a note.
 	return rec.Key, c.Files()["1:segments/"+e.Seg().String()+".seg"][:3*atoll.BlockSize]
 }
 

@@ -70,6 +70,9 @@ const (
 //	         the reference (20)
 //	         the wrapped key
 //
+// A note without segments may follow directly behind the root's length, in place of the padding. It
+// keeps the medium's record in the log when compaction has removed all other notes.
+//
 // In version 1 there is nothing from 64 to 79 and from 100 to 119. At 128 it has
 // the number of versions, which follow the chunk references:
 //

@@ -74,6 +74,9 @@ func (m *Medium) openLane(ctx context.Context, id catalog.Lane) (*stream.Writer,
 	if err != nil {
 		return nil, err
 	}
+	if id == catalog.Hot {
+		m.submitFirstNote(ctx, w)
+	}
 	l.w.Store(w)
 	if id == catalog.Hot {
 		l.rolled.Store(m.appended.Load()) // a note follows the first append

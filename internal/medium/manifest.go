@@ -334,7 +334,7 @@ func (m *Medium) store(ctx context.Context, lane catalog.Lane, d *draft) error {
 	}
 	d.refs()
 	d.man.Key = m.Info().Key
-	record := d.man.encode()
+	record := withNote(d.man.encode(), encodeNote(&catalog.Head{Medium: m.id, Epoch: d.head.Epoch}, m.noted(d.head)))
 	if len(record) > atoll.MaxBatchBlocks*atoll.BlockSize {
 		return fmt.Errorf("root of %d bytes: %w", len(record), atoll.ErrTooLarge)
 	}

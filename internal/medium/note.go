@@ -9,9 +9,9 @@ import (
 	"github.com/atollstore/atoll/internal/crypt"
 )
 
-// A note repeats in the log what the catalog says of a medium. One is written after
-// an owner's first append and after every roll of the hot lane, so that media can be
-// found again from the nodes alone when the catalog is lost (rebuild.go):
+// A note repeats in the log what the catalog says of a medium. One is written before and after
+// an owner's first append, after every roll of the hot lane, and behind the root of every manifest,
+// so that media can be found again from the nodes alone when the catalog is lost (rebuild.go):
 //
 //	 0  4  magic "ATMN"   4  1  version (1, or 2 with a record)   5  3  0
 //	 8  4  checksum      12  4  length
@@ -19,8 +19,8 @@ import (
 //	32 20  manifest      52  4  next ordinal
 //	56  4  number of segments                60  4  length of the record (new in 2)
 //	64     segments, 36 bytes each, then the record, as JSON: the medium's, its
-//	       revision and generation, the copysets that its unsealed segments are on, and the salts
-//	       of its segments
+//	       revision and generation, the copysets that its unsealed segments are on, the salts
+//	       of its segments, and from format level 7 the cluster's nodes
 //
 //	 0  1  0 sealed, 1 unsealed, 2 dropped   1  1  lane
 //	 2  1  number of unverified copies       3  1  0
@@ -42,6 +42,8 @@ type noted struct {
 	Salts map[atoll.Ordinal]crypt.Salt `json:"salts,omitempty"`
 	// Generation is the generation of the catalog that Rev belongs to.
 	Generation int64 `json:"generation,omitempty"`
+
+	Roster Roster `json:"roster,omitzero"`
 }
 
 // encodeNote returns the note of a head, and of a record unless that is nil, in

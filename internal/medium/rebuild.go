@@ -18,8 +18,9 @@ import (
 // noted returns what a note repeats beside a head.
 func (m *Medium) noted(h catalog.Head) *noted {
 	rec := m.Info()
-	n := &noted{Medium: rec, Rev: rec.Rev, Generation: h.Generation, Salts: saltsOf(h)}
-	sets := m.opts.Catalog.State().Copysets
+	st := m.opts.Catalog.State()
+	n := &noted{Medium: rec, Rev: rec.Rev, Generation: h.Generation, Salts: saltsOf(h), Roster: rosterOf(st)}
+	sets := st.Copysets
 	for _, u := range h.Unsealed {
 		set, is := sets[u.Seg.Copyset]
 		whole := is && set.Depth() == 0 // The members of one half say nothing about the other.
@@ -43,6 +44,7 @@ type Found struct {
 	RecordGeneration int64
 	Sets             []catalog.Copyset // that the notes name
 	Key              crypt.Wrapped     // of the medium, nil if the log has none
+	Roster           Roster            // the newest in the log
 }
 
 // Doubt lists the copies of sealed segments as not verified that members of their
@@ -67,8 +69,12 @@ func (f *Found) Doubt(st *catalog.State, copies []stream.Copy) {
 	}
 }
 
-// ErrNoManifest is Find's error if a medium had manifests and the nodes hold none of them whole.
-var ErrNoManifest = errors.New("no manifest is whole")
+// ErrDamagedLog is Find's error if no replica delivers a part of the log that may matter. Find then also returns
+// the best head that it has. That never points at an earlier manifest than the newest one known.
+var ErrDamagedLog = errors.New("the log is damaged")
+
+// ErrNoManifest is the ErrDamagedLog of a medium whose newest manifest is not whole.
+var ErrNoManifest = fmt.Errorf("%w: the newest manifest is not whole", ErrDamagedLog)
 
 // skipEpochs is how far the epoch of a head that was found lies above all that were
 // seen: owners that wrote nothing leave no trace but fences.
@@ -102,7 +108,7 @@ func Find(ctx context.Context, nodes *stream.Nodes, id atoll.MediumID, base atol
 	}
 	found, err := f.find(ctx, base)
 	if err != nil {
-		return Found{}, fmt.Errorf("find medium %v on the nodes: %w", id, err)
+		return found, fmt.Errorf("find medium %v on the nodes: %w", id, err)
 	}
 	return found, nil
 }
@@ -124,7 +130,9 @@ type finder struct {
 
 	note   *catalog.Head  // The newest note repeats this head.
 	newest *foundManifest // This is the newest whole manifest so far.
-	broken error          // A manifest could not be loaded for this reason.
+	broken []brokenManifest
+	damage error // A segment that may matter could not be scanned for this reason.
+	roster Roster
 }
 
 func (f *finder) find(ctx context.Context, base atoll.Ordinal) (Found, error) {
@@ -135,13 +143,10 @@ func (f *finder) find(ctx context.Context, base atoll.Ordinal) (Found, error) {
 			return Found{}, err
 		}
 	}
-	if f.newest == nil && f.broken != nil {
-		return Found{}, fmt.Errorf("%w: %w", ErrNoManifest, f.broken)
-	}
 	if f.rec != nil && base == 0 {
 		base = f.rec.Medium.Base()
 	}
-	out := Found{Head: catalog.Head{Medium: f.id, Epoch: f.epoch + skipEpochs, Next: f.next}, Sets: slices.Collect(maps.Values(f.sets))}
+	out := Found{Head: catalog.Head{Medium: f.id, Epoch: f.epoch + skipEpochs, Next: f.next}, Sets: slices.Collect(maps.Values(f.sets)), Roster: f.roster}
 	from := max(base, 1)
 	var table map[atoll.Ordinal]entry
 	if man := f.newest; man != nil {
@@ -155,7 +160,29 @@ func (f *finder) find(ctx context.Context, base atoll.Ordinal) (Found, error) {
 		out.Record, out.RecordRev, out.RecordGeneration = &f.rec.Medium, f.rec.Rev, f.rec.Generation
 	}
 	out.Key = f.key()
-	return out, f.describeUnsealed(ctx, &out.Head)
+	lost := f.lostManifest()
+	if lost != nil {
+		out.Head = f.headBehind(lost, out.Head)
+	}
+	if err := f.describeUnsealed(ctx, &out.Head); err != nil {
+		return Found{}, err
+	}
+	switch {
+	case lost != nil:
+		return out, fmt.Errorf("%w: %w", ErrNoManifest, lost.err)
+	case f.damage != nil:
+		return out, fmt.Errorf("%w: %w", ErrDamagedLog, f.damage)
+	}
+	return out, nil
+}
+
+// tolerate remembers damage, and returns any other error.
+func (f *finder) tolerate(err error) error {
+	if isDamage(err) {
+		f.damage = err
+		return nil
+	}
+	return err
 }
 
 // search scans a segment if it can hold a newer manifest or note than those seen so far. A manifest lies
@@ -172,9 +199,9 @@ func (f *finder) search(ctx context.Context, o atoll.Ordinal) error {
 	}
 	err := f.scan(ctx, o)
 	if (ended || sealed) && isDamage(err) {
-		return nil // The length is known, and an error would keep every medium closed.
+		return nil // The length is known.
 	}
-	return err
+	return f.tolerate(err)
 }
 
 // describeUnsealed takes the lanes and salts of a head's unsealed segments from their first batches.
@@ -184,7 +211,7 @@ func (f *finder) describeUnsealed(ctx context.Context, h *catalog.Head) error {
 		u := &h.Unsealed[i]
 		o := u.Seg.Ordinal
 		if !f.scanned[o] {
-			if _, err := f.index(ctx, o, 1); err != nil {
+			if _, err := f.index(ctx, o, 1); f.tolerate(err) != nil {
 				return err
 			}
 		}
@@ -235,7 +262,7 @@ func (f *finder) anySet() atoll.CopysetID {
 
 // scan reads the notes and manifests in a segment, the newest first. It reports a damaged one after it has read the others.
 func (f *finder) scan(ctx context.Context, o atoll.Ordinal) error {
-	refs, err := f.index(ctx, o, ^atoll.BlockNo(0))
+	refs, err := f.index(ctx, o, f.sealedLength(o))
 	if err != nil {
 		return err
 	}
@@ -247,7 +274,7 @@ func (f *finder) scan(ctx context.Context, o atoll.Ordinal) error {
 		case r.kind == kindNote:
 			err = f.takeNote(ctx, r.ref)
 		case f.note == nil || r.epoch >= f.note.Epoch: // Of earlier owners' manifests, only the one that the note names counts.
-			err = f.takeRoot(ctx, r.ref)
+			err = f.takeRoot(ctx, r)
 		}
 		if isDamage(err) {
 			damage = err
@@ -256,6 +283,21 @@ func (f *finder) scan(ctx context.Context, o atoll.Ordinal) error {
 		}
 	}
 	return damage
+}
+
+// sealedLength returns where a segment was sealed, or else the highest block number. A replica that missed the
+// seal may hold more, which was never acknowledged.
+func (f *finder) sealedLength(o atoll.Ordinal) atoll.BlockNo {
+	length := f.sealed[o].Length
+	if length > 0 {
+		return length
+	}
+	for _, c := range f.held[o] {
+		if c.Sealed && !c.Damaged {
+			length = max(length, c.Length)
+		}
+	}
+	return cmp.Or(length, ^atoll.BlockNo(0))
 }
 
 // index returns the notes and manifests in the first blocks of a segment, from the longest replica that can be read.
@@ -283,6 +325,7 @@ func (f *finder) index(ctx context.Context, o atoll.Ordinal, blocks atoll.BlockN
 type ownRef struct {
 	kind  segment.Kind
 	epoch atoll.Epoch
+	key   uint64 // The key of a root is its serial number.
 	ref   Ref
 }
 
@@ -300,7 +343,7 @@ func (f *finder) headers(ctx context.Context, c stream.Copy) (refs []ownRef, err
 		}
 		p := buf.Bytes()
 		n := len(p)
-		for ; len(p) > 0; p = p[atoll.BlockSize:] {
+		for ; len(p) > 0 && at < c.Length; p = p[atoll.BlockSize:] {
 			h, err := segment.ParseHeader(p)
 			if err != nil {
 				buf.Release()
@@ -331,7 +374,7 @@ func (f *finder) header(h segment.Header, refs []ownRef) []ownRef {
 	for i := range h.Records() {
 		r := h.Record(i)
 		if r.Kind == kindManifest || r.Kind == kindNote {
-			refs = append(refs, ownRef{r.Kind, h.Epoch(), Ref{Ordinal: seg.Ordinal, Copyset: seg.Copyset, Block: block, Blocks: atoll.BlockNo(r.Blocks)}})
+			refs = append(refs, ownRef{r.Kind, h.Epoch(), r.Key, Ref{Ordinal: seg.Ordinal, Copyset: seg.Copyset, Block: block, Blocks: atoll.BlockNo(r.Blocks)}})
 		}
 		block, n = block+atoll.BlockNo(r.Blocks), n+int(r.Blocks)
 	}
@@ -359,42 +402,50 @@ func (f *finder) takeNote(ctx context.Context, ref Ref) error {
 	for _, u := range h.Unsealed {
 		f.lanes[u.Seg.Ordinal] = u.Lane
 	}
-	if rec != nil {
-		maps.Copy(f.salts, rec.Salts)
-		if f.rec == nil || cmp.Or(cmp.Compare(rec.Generation, f.rec.Generation), cmp.Compare(rec.Rev, f.rec.Rev)) > 0 {
-			f.rec = rec
-		}
-		for _, s := range rec.Sets {
-			if s.Version > f.sets[s.ID].Version {
-				f.sets[s.ID] = s
-			}
-		}
-	}
+	f.takeRecord(rec)
 	if f.note != nil {
 		return nil
 	}
 	if f.note = h; h.Manifest == nil {
 		return nil
 	}
-	return f.takeManifest(ctx, fromBlockRef(h.Manifest))
+	return f.takeManifest(ctx, manifestPlace{ref: fromBlockRef(h.Manifest)})
+}
+
+// takeRecord keeps the newest of what notes repeat beside their heads. It accepts nil.
+func (f *finder) takeRecord(rec *noted) {
+	if rec == nil {
+		return
+	}
+	maps.Copy(f.salts, rec.Salts)
+	f.roster = f.roster.Newer(rec.Roster)
+	if f.rec == nil || cmp.Or(cmp.Compare(rec.Generation, f.rec.Generation), cmp.Compare(rec.Rev, f.rec.Rev)) > 0 {
+		f.rec = rec
+	}
+	for _, s := range rec.Sets {
+		if s.Version > f.sets[s.ID].Version {
+			f.sets[s.ID] = s
+		}
+	}
 }
 
 // takeRoot is takeManifest for a root whose checksum is not known.
-func (f *finder) takeRoot(ctx context.Context, ref Ref) error {
-	p, err := f.read(ctx, ref)
-	if err != nil {
+func (f *finder) takeRoot(ctx context.Context, root ownRef) error {
+	m := manifestPlace{ref: root.ref, epoch: root.epoch, serial: root.key}
+	p, err := f.read(ctx, m.ref)
+	if err != nil && !isDamage(err) {
 		return err
 	}
-	ref.CRC = segment.CRC(p)
-	return f.takeManifest(ctx, ref)
+	m.ref.CRC = segment.CRC(p)
+	return f.takeManifest(ctx, m)
 }
 
 // takeManifest keeps a manifest if it is whole and the newest so far. An old one may have lost its parts,
 // but a node that does not answer is an error, since an older manifest must not take this one's place.
-func (f *finder) takeManifest(ctx context.Context, ref Ref) error {
-	err := f.load(ctx, ref)
+func (f *finder) takeManifest(ctx context.Context, m manifestPlace) error {
+	err := f.load(ctx, m.ref)
 	if isDamage(err) {
-		f.broken = err
+		f.broken = append(f.broken, brokenManifest{m, err})
 		return nil
 	}
 	return err
@@ -421,14 +472,22 @@ func (m *foundManifest) follows(other *foundManifest) bool {
 
 // load reads a manifest with its versions and, if it is the newest, its segment table.
 func (f *finder) load(ctx context.Context, ref Ref) error {
+	var record []byte
 	read := func(r Ref) ([]byte, error) {
 		p, err := f.read(ctx, r)
 		if err == nil && segment.CRC(p) != r.CRC {
 			err = fmt.Errorf("record in segment %d at %d is another: %w", r.Ordinal, r.Block, atoll.ErrCorrupt)
 		}
+		if r == ref {
+			record = p
+		}
 		return p, err
 	}
 	root, err := loadRoot(f.id, ref, read)
+	if root != nil {
+		f.takeRecord(noteBehind(record))
+		f.next = max(f.next, root.Next)
+	}
 	if err != nil {
 		return err
 	}

@@ -270,3 +270,91 @@ func TestFindPassesOverDamagedOldNote(t *testing.T) {
 		}))
 	})
 }
+
+// find runs Find on all that the nodes hold of a medium.
+func find(t *testing.T, o *mediumtest.Owner, id atoll.MediumID, edit func([]stream.Copy) []stream.Copy) (medium.Found, error) {
+	t.Helper()
+	copies, err := o.Nodes.List(t.Context(), id)
+	must(t, err)
+	if edit != nil {
+		copies = edit(copies)
+	}
+	return medium.Find(t.Context(), o.Nodes, id, 0, copies)
+}
+
+func TestRecordPrecedesFirstWrite(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		o := c.Owner("a")
+		id := o.Create("book", 64).ID
+		b, err := openBook(o, id)
+		must(t, err)
+		must(t, b.put(1, 1))
+		f, err := find(t, o, id, func(copies []stream.Copy) []stream.Copy {
+			for i := range copies { // The primary dies as soon as the write is acknowledged.
+				copies[i].Length = b.cur[1].at.Block() + 1
+			}
+			return copies
+		})
+		if err != nil || f.Record == nil || f.Record.Name != "book" {
+			t.Fatalf("found the record %+v, %v", f.Record, err)
+		}
+	})
+}
+
+func TestRecordOutlastsHotLane(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		b := writtenBook(t, c, 64)
+		b.writeBulk(t)
+		h, _ := b.stored(t)
+		f, err := find(t, b.o, h.Medium, func(copies []stream.Copy) []stream.Copy {
+			return slices.DeleteFunc(copies, func(c stream.Copy) bool { return c.Seg != h.Manifest.Seg })
+		})
+		if err != nil || f.Record == nil || f.Record.Name != "book" {
+			t.Fatalf("found the record %+v, %v", f.Record, err)
+		}
+	})
+}
+
+func TestFindDoesNotFallBack(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		ctx, b := t.Context(), writtenBook(t, c, 64)
+		b.writeBulk(t)
+		b.m.NoteRecord(ctx)
+		h, _ := b.stored(t)
+		f, err := find(t, b.o, h.Medium, func(copies []stream.Copy) []stream.Copy {
+			return slices.DeleteFunc(copies, func(c stream.Copy) bool { return c.Seg == h.Manifest.Seg })
+		})
+		if !errors.Is(err, medium.ErrNoManifest) || *f.Head.Manifest != *h.Manifest {
+			t.Errorf("without the segment: found %+v, want %+v; %v", f.Head.Manifest, h.Manifest, err)
+		}
+		must(t, b.checkpoint()) // No note names this one.
+		h, _ = b.stored(t)
+		err = b.findFailing(t, c, func(seg atoll.SegmentID) error {
+			if seg == h.Manifest.Seg {
+				return atoll.ErrCorrupt
+			}
+			return nil
+		})
+		if !errors.Is(err, medium.ErrNoManifest) {
+			t.Errorf("with a damaged root: %v", err)
+		}
+	})
+}
+
+// One replica has a manifest that was never acknowledged, and the others were sealed without it.
+func TestFindStopsAtSeal(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		b := writtenBook(t, c, 64)
+		h, before := b.stored(t)
+		must(t, errors.Join(b.put(2, 2), b.checkpoint()))
+		f, err := find(t, b.o, h.Medium, func(copies []stream.Copy) []stream.Copy {
+			for i := 1; i < len(copies); i++ {
+				copies[i].Length, copies[i].Sealed = before[0].Length, true
+			}
+			return copies
+		})
+		if err != nil || *f.Head.Manifest != *h.Manifest {
+			t.Fatalf("found the manifest %+v, want %+v; %v", f.Head.Manifest, h.Manifest, err)
+		}
+	})
+}

@@ -120,6 +120,8 @@ func testRights(t *testing.T) {
 		{false, false, &atollv1.AddDiskRequest{Path: "/x"}},
 		{false, false, &atollv1.SetConfigRequest{}},
 		{false, false, &atollv1.ListLossesRequest{}},
+		{false, false, &atollv1.AdoptSegmentsRequest{}},
+		{false, false, &atollv1.DiscardSegmentsRequest{}},
 		{false, false, &atollv1.FinalizeUpgradeRequest{}},
 		{false, false, &atollv1.DrainHostRequest{}},
 		{false, false, &atollv1.StartMaintenanceRequest{}},

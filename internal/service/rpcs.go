@@ -50,6 +50,8 @@ func allRPCs() []rpc {
 		{procedure: rpcs.ClusterServiceJoinProcedure, who: anyone}, // It carries a token of its own.
 		{procedure: rpcs.ClusterServiceSetNodeProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceListLossesProcedure, who: admins},
+		{procedure: rpcs.ClusterServiceAdoptSegmentsProcedure, who: admins},
+		{procedure: rpcs.ClusterServiceDiscardSegmentsProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceAddDiskProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceGetConfigProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceSetConfigProcedure, who: admins},

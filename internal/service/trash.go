@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -223,7 +224,8 @@ func (b *Backend) findToRestore(ctx context.Context, path string, r *atollv1.Res
 
 // restoreTrashHere is RestoreTrash at the primary.
 func (b *Backend) restoreTrashHere(ctx context.Context, old catalog.Medium, r *atollv1.RestoreTrashRequest) (*atollv1.Entry, error) {
-	defer b.volumes.DelayOpening(old.ID)()
+	resume := sync.OnceFunc(b.volumes.DelayOpening(old.ID))
+	defer resume()
 	if err := b.stopCheck(ctx, old); err != nil {
 		return nil, err
 	}
@@ -236,6 +238,8 @@ func (b *Backend) restoreTrashHere(ctx context.Context, old catalog.Medium, r *a
 		return nil, naming.Named(err, old)
 	}
 	b.log.Info("medium restored from the trash", "medium", m.ID, "name", m.Name)
+	resume()
+	b.noteRecord(ctx, m)
 	return b.describeEntry(ctx, catalog.Entry{Path: m.Name, Medium: &m})
 }
 

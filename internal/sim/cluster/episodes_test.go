@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -40,6 +41,7 @@ func (w *world) run() {
 }
 
 func (w *world) episode(trouble func(*world)) {
+	w.backUpCatalog()
 	for len(w.media) < 2 {
 		w.within(requestLimit, "create a medium", func() error { return errorOf(w.createMedium()) })
 	}
@@ -235,6 +237,7 @@ func (w *world) addSuccessor(old *disk, standby bool) uint32 {
 }
 
 func (d *disk) remove() {
+	d.machine.w.lostNodes = append(d.machine.w.lostNodes, d.nodeID())
 	d.load(d.files.Clone())
 	d.machine.disks = filter(d.machine.disks, func(other *disk) bool { return other != d })
 }
@@ -265,9 +268,8 @@ func (w *world) replace(old *disk) {
 	})
 }
 
-// loseCatalog restores a backup of the metadata that is older than the last writes.
-func (w *world) loseCatalog() {
-	w.logf("episode: metadata restore")
+// backUpCatalog adds a backup of the metadata to those that the operator keeps.
+func (w *world) backUpCatalog() {
 	var file bytes.Buffer
 	stream, err := w.machines[0].process.api.Members.BackupCluster(w.ctx, &atollv1.BackupClusterRequest{})
 	w.must("back up the metadata", err)
@@ -277,16 +279,51 @@ func (w *world) loseCatalog() {
 	w.must("back up the metadata", stream.Err())
 	backup, err := catalog.ReadBackup(&file)
 	w.must("read the backup", err)
+	w.backups = append(w.backups, backup)
+}
+
+// loseCatalog restores a backup of the metadata of any age. It may be older than all media, and than their
+// conversions and the replacement of disks. Every medium of the model must come back whole.
+func (w *world) loseCatalog() {
+	w.logf("episode: metadata restore")
+	if w.oneIn(2) {
+		_ = setRedundancy(w, pick(w, w.media...)) // The medium must come back with either.
+	}
+	if w.oneIn(3) {
+		w.replaceDisk()
+	}
 	time.Sleep(w.between(time.Second, time.Minute))
 	for _, m := range w.machines {
 		m.cutPower()
 	}
-	w.logf("etcd is lost and refilled")
+	backup := pick(w, w.backups...)
+	w.logf("etcd is lost and refilled from a backup that is %v old", time.Since(backup.Taken))
 	w.etcd = w.newEtcd()
 	w.must("restore the metadata", catalog.Load(w.ctx, w.etcd.Client("operator"), backup))
 	concurrently(w.machines, func(m *machine) {
 		time.Sleep(w.between(time.Millisecond, 10*time.Second))
 		m.boot()
 	})
+	for _, id := range w.lostNodes { // The backup may still have them.
+		w.within(w.plan.recovery, "remove a node again", func() error {
+			return unlessAbsent(call(w, w.api().Cluster.SetNode, &atollv1.SetNodeRequest{Id: id, State: "removed", Lost: true}))
+		})
+	}
+	w.within(w.plan.recovery, "the metadata are reconciled", w.discardUnclaimed)
 	w.covered("metadata restore")
+}
+
+// discardUnclaimed deletes the unclaimed segments that status reports, such as the remains of a deletion. It fails
+// until the metadata are reconciled. A medium of the model that has not come back is missed afterwards.
+func (w *world) discardUnclaimed() error {
+	status, err := ask(w, w.api().Cluster.GetStatus, &atollv1.GetStatusRequest{})
+	for _, p := range status.GetProblems() {
+		switch p.Code {
+		case "restoring":
+			return errors.New(p.Text)
+		case string(catalog.DefectUnclaimed):
+			err = errors.Join(err, unlessAbsent(call(w, w.api().Cluster.DiscardSegments, &atollv1.DiscardSegmentsRequest{Id: p.Object})))
+		}
+	}
+	return err
 }

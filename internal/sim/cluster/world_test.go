@@ -14,6 +14,7 @@ import (
 	"time"
 	_ "unsafe" // The directive go:linkname needs it.
 
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt/crypttest"
 	"github.com/atollstore/atoll/internal/host/hosttest"
 	"github.com/atollstore/atoll/internal/kv"
@@ -37,6 +38,9 @@ type world struct {
 	etcd     *kv.Memory
 	machines []*machine
 	live     map[string]*process // The key is the process's name as a client of etcd.
+
+	backups   []*catalog.Backup // The operator takes one of the metadata before each episode.
+	lostNodes []uint32          // The disks of these nodes are gone.
 
 	media             []*medium
 	s3Key, s3Secret   string

@@ -87,6 +87,12 @@ const (
 	// ClusterServiceListLossesProcedure is the fully-qualified name of the ClusterService's ListLosses
 	// RPC.
 	ClusterServiceListLossesProcedure = "/atoll.v1.ClusterService/ListLosses"
+	// ClusterServiceAdoptSegmentsProcedure is the fully-qualified name of the ClusterService's
+	// AdoptSegments RPC.
+	ClusterServiceAdoptSegmentsProcedure = "/atoll.v1.ClusterService/AdoptSegments"
+	// ClusterServiceDiscardSegmentsProcedure is the fully-qualified name of the ClusterService's
+	// DiscardSegments RPC.
+	ClusterServiceDiscardSegmentsProcedure = "/atoll.v1.ClusterService/DiscardSegments"
 	// ClusterServiceAddDiskProcedure is the fully-qualified name of the ClusterService's AddDisk RPC.
 	ClusterServiceAddDiskProcedure = "/atoll.v1.ClusterService/AddDisk"
 	// ClusterServiceGetConfigProcedure is the fully-qualified name of the ClusterService's GetConfig
@@ -461,6 +467,11 @@ type ClusterServiceClient interface {
 	// ListLosses lists the media that lose data with a node that is down or removed.
 	// Other nodes that are down count as lost too.
 	ListLosses(context.Context, *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error)
+	// AdoptSegments brings back a medium whose segments the nodes hold, but which
+	// restored metadata do not know. All nodes must be up.
+	AdoptSegments(context.Context, *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error)
+	// DiscardSegments permanently deletes such segments. All nodes must be up.
+	DiscardSegments(context.Context, *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error)
 	// AddDisk adds a directory to the answering server as a storage node, permanently.
 	// An empty directory is formatted, even if it held a node before.
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
@@ -515,6 +526,18 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			httpClient,
 			baseURL+ClusterServiceListLossesProcedure,
 			connect.WithSchema(clusterServiceMethods.ByName("ListLosses")),
+			connect.WithClientOptions(opts...),
+		),
+		adoptSegments: connect.NewClient[atollv1.AdoptSegmentsRequest, atollv1.Volume](
+			httpClient,
+			baseURL+ClusterServiceAdoptSegmentsProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("AdoptSegments")),
+			connect.WithClientOptions(opts...),
+		),
+		discardSegments: connect.NewClient[atollv1.DiscardSegmentsRequest, atollv1.DiscardSegmentsResponse](
+			httpClient,
+			baseURL+ClusterServiceDiscardSegmentsProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("DiscardSegments")),
 			connect.WithClientOptions(opts...),
 		),
 		addDisk: connect.NewClient[atollv1.AddDiskRequest, atollv1.Node](
@@ -574,6 +597,8 @@ type clusterServiceClient struct {
 	listNodes       *connect.Client[atollv1.ListNodesRequest, atollv1.ListNodesResponse]
 	setNode         *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
 	listLosses      *connect.Client[atollv1.ListLossesRequest, atollv1.ListLossesResponse]
+	adoptSegments   *connect.Client[atollv1.AdoptSegmentsRequest, atollv1.Volume]
+	discardSegments *connect.Client[atollv1.DiscardSegmentsRequest, atollv1.DiscardSegmentsResponse]
 	addDisk         *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
 	getConfig       *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
 	setConfig       *connect.Client[atollv1.SetConfigRequest, atollv1.SetConfigResponse]
@@ -614,6 +639,24 @@ func (c *clusterServiceClient) SetNode(ctx context.Context, req *atollv1.SetNode
 // ListLosses calls atoll.v1.ClusterService.ListLosses.
 func (c *clusterServiceClient) ListLosses(ctx context.Context, req *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error) {
 	response, err := c.listLosses.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// AdoptSegments calls atoll.v1.ClusterService.AdoptSegments.
+func (c *clusterServiceClient) AdoptSegments(ctx context.Context, req *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error) {
+	response, err := c.adoptSegments.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// DiscardSegments calls atoll.v1.ClusterService.DiscardSegments.
+func (c *clusterServiceClient) DiscardSegments(ctx context.Context, req *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error) {
+	response, err := c.discardSegments.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -704,6 +747,11 @@ type ClusterServiceHandler interface {
 	// ListLosses lists the media that lose data with a node that is down or removed.
 	// Other nodes that are down count as lost too.
 	ListLosses(context.Context, *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error)
+	// AdoptSegments brings back a medium whose segments the nodes hold, but which
+	// restored metadata do not know. All nodes must be up.
+	AdoptSegments(context.Context, *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error)
+	// DiscardSegments permanently deletes such segments. All nodes must be up.
+	DiscardSegments(context.Context, *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error)
 	// AddDisk adds a directory to the answering server as a storage node, permanently.
 	// An empty directory is formatted, even if it held a node before.
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
@@ -754,6 +802,18 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 		ClusterServiceListLossesProcedure,
 		svc.ListLosses,
 		connect.WithSchema(clusterServiceMethods.ByName("ListLosses")),
+		connect.WithHandlerOptions(opts...),
+	)
+	clusterServiceAdoptSegmentsHandler := connect.NewUnaryHandlerSimple(
+		ClusterServiceAdoptSegmentsProcedure,
+		svc.AdoptSegments,
+		connect.WithSchema(clusterServiceMethods.ByName("AdoptSegments")),
+		connect.WithHandlerOptions(opts...),
+	)
+	clusterServiceDiscardSegmentsHandler := connect.NewUnaryHandlerSimple(
+		ClusterServiceDiscardSegmentsProcedure,
+		svc.DiscardSegments,
+		connect.WithSchema(clusterServiceMethods.ByName("DiscardSegments")),
 		connect.WithHandlerOptions(opts...),
 	)
 	clusterServiceAddDiskHandler := connect.NewUnaryHandlerSimple(
@@ -814,6 +874,10 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 			clusterServiceSetNodeHandler.ServeHTTP(w, r)
 		case ClusterServiceListLossesProcedure:
 			clusterServiceListLossesHandler.ServeHTTP(w, r)
+		case ClusterServiceAdoptSegmentsProcedure:
+			clusterServiceAdoptSegmentsHandler.ServeHTTP(w, r)
+		case ClusterServiceDiscardSegmentsProcedure:
+			clusterServiceDiscardSegmentsHandler.ServeHTTP(w, r)
 		case ClusterServiceAddDiskProcedure:
 			clusterServiceAddDiskHandler.ServeHTTP(w, r)
 		case ClusterServiceGetConfigProcedure:
@@ -853,6 +917,14 @@ func (UnimplementedClusterServiceHandler) SetNode(context.Context, *atollv1.SetN
 
 func (UnimplementedClusterServiceHandler) ListLosses(context.Context, *atollv1.ListLossesRequest) (*atollv1.ListLossesResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.ListLosses is not implemented"))
+}
+
+func (UnimplementedClusterServiceHandler) AdoptSegments(context.Context, *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.AdoptSegments is not implemented"))
+}
+
+func (UnimplementedClusterServiceHandler) DiscardSegments(context.Context, *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.DiscardSegments is not implemented"))
 }
 
 func (UnimplementedClusterServiceHandler) AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error) {
