@@ -66,9 +66,17 @@ func (r *raw) setLock(cancel <-chan struct{}, in *gofuse.LkIn, wait <-chan struc
 			return st
 		}
 	}
+	before := r.c.Held(ino, l)
 	st := lockStatus(r.c.Lock(r.waits, ino, l, wait), cancel)
-	if st.Ok() && l.Kind != fs.Unlock && r.pages.active() {
-		return r.pages.refresh(ino)
+	if !st.Ok() || l.Kind == fs.Unlock || !r.pages.active() {
+		return st
+	}
+	st = r.pages.refresh(ino)
+	for _, part := range before {
+		gained, failed := part.Kind < l.Kind, !st.Ok() && st != postponed
+		if gained && failed { // The program believes that it has not got the lock.
+			_ = r.c.Lock(r.waits, ino, part, nil) // No other lock can be in the way of a weaker one.
+		}
 	}
 	return st
 }

@@ -34,6 +34,14 @@ func (t *lockTable) heldIn(ino uint64, h heldLock) (parts []Lock) {
 	return append(parts, rest)
 }
 
+// Held splits the range of a request into what its holder has there. The gaps have the kind Unlock.
+func (c *Client) Held(ino uint64, l Lock) []Lock {
+	t := &c.f.locks
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.heldIn(ino, heldLock{LockHolder{c, l.Owner, l.Flock}, l})
+}
+
 // merged extends a held lock over its holder's adjacent locks of the same kind, as fcntl(2) reports it.
 func (t *lockTable) merged(ino uint64, h heldLock) Lock {
 	parts := t.heldIn(ino, heldLock{h.LockHolder, Lock{To: math.MaxInt64}})
