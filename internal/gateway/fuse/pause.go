@@ -27,6 +27,8 @@ const (
 	pauseWait = 10 * time.Second
 	// breakOffWait is how long falling back on the journal may take after that.
 	breakOffWait = 2 * time.Second
+	// maxBrokenReplays is how many replays may break off before the journal, not an outage, counts as the cause.
+	maxBrokenReplays = 100
 )
 
 // ErrNotResumable says that a paused mount must be cut and made again.
@@ -87,6 +89,7 @@ type Paused struct {
 	marker int // marker is the socket from markPaused.
 
 	journal *journal
+	replays int // replays counts those that a primary has let begin.
 }
 
 // Pause stops serving the mount and returns it, once, for another server or a later time. It may
@@ -177,7 +180,7 @@ func (p *Paused) WaitFor(limit time.Duration) { p.until = time.Now().Add(limit) 
 func (p *Paused) OutwaitOutage(err error) {
 	kinds := []error{atoll.ErrUnavailable, atoll.ErrUnreachable, atoll.ErrTimeout, context.DeadlineExceeded}
 	outage := slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
-	if outage && !p.ticket.Lease && time.Since(p.since) < fs.MaxOutage {
+	if outage && !p.ticket.Lease && p.replays < maxBrokenReplays && time.Since(p.since) < fs.MaxOutage {
 		p.WaitFor(fs.MaxPause)
 	}
 }
@@ -258,6 +261,7 @@ func (p *Paused) failed(err error) error {
 // adopt is the last step of resuming that can fail. A mount that has crashed replays its journal.
 func (p *Paused) adopt(m *Mount, primary replayer) (err error) {
 	if p.Crashed() {
+		p.replays++
 		if p.ticket.Locked, err = p.journal.replay(primary, p.fence); err != nil {
 			return err
 		}

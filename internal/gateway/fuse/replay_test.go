@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -423,6 +424,28 @@ func (r *recorder) replay(request, _ []byte) ([]byte, error) {
 }
 
 func (r *recorder) finish(map[uint64]uint64) ([]uint64, error) { return nil, nil }
+
+// unreachablePrimary breaks off every replay.
+type unreachablePrimary struct{ recorder }
+
+func (*unreachablePrimary) finish(map[uint64]uint64) ([]uint64, error) {
+	return nil, atoll.ErrUnreachable
+}
+
+// Programs do not wait for a day if the replay fails at every primary.
+func TestBrokenReplaysAreNoOutage(t *testing.T) {
+	j, from := newJournal(), &ticket{Checkpoint: &fs.Checkpoint{Session: 1, Token: 1}}
+	defer j.close(false)
+	no(t, j.checkpoint(func(bool) (*ticket, error) { return from, nil }, nil))
+	p := &Paused{ticket: from, journal: j, since: time.Now()}
+	for n := 1; n <= maxBrokenReplays; n++ {
+		p.WaitFor(0)
+		p.OutwaitOutage(p.adopt(nil, &unreachablePrimary{}))
+		if waits := time.Now().Before(p.Deadline()); waits != (n < maxBrokenReplays) {
+			t.Fatalf("after %d replays the mount goes on waiting: %v", n, waits)
+		}
+	}
+}
 
 // A journal is of no use from a change that it lacks until a checkpoint has covered that.
 func TestJournalGaps(t *testing.T) {
