@@ -15,7 +15,7 @@ const (
 	// quietFor is the silence after which a request's server is probed. An idle mount hears from its server more often.
 	quietFor = 2500 * time.Millisecond
 	// A server that fails this probe gets shortPatience to recover if the request can continue elsewhere, and
-	// otherwise longPatience. A mount must be back within 3 s of a takeover.
+	// otherwise longPatience. Other writers wait for a mount after a takeover.
 	shortPatience = time.Second
 	longPatience  = 15 * time.Second
 )

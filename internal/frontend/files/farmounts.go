@@ -34,6 +34,7 @@ type farRequest struct {
 	Name      string `json:"name"`
 	Path      string `json:"path,omitempty"`
 	Exclusive bool   `json:"exclusive,omitempty"`
+	Place     string `json:"place,omitempty"` // Place is fs.SessionOptions.Place.
 }
 
 // farReply is the second. Code is empty if all is well.
@@ -46,7 +47,7 @@ type farReply struct {
 // attachFar mounts what another server has open.
 func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote, paused *fuse.Paused) (*mounted, error) {
 	r := m.record()
-	q := farRequest{Name: m.Name, Path: m.Path, Exclusive: fuse.IsExclusive(r.Flags)}
+	q := farRequest{Name: m.Name, Path: m.Path, Exclusive: fuse.IsExclusive(r.Flags), Place: f.place(m)}
 	conn, err := dialFar(ctx, n, q)
 	if err != nil {
 		return nil, fmt.Errorf("mount %s from server %s: %w", m.Name, n.Process.Host, err)
@@ -54,7 +55,9 @@ func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote, p
 	o := fuse.Options{Name: m.Name, ReadOnly: r.ReadOnly || strings.Contains(m.Name, "@"), Flags: r.flags(), Exclusive: q.Exclusive, Kernel: f.opts.Kernel, Log: f.log}
 	var mount *fuse.Mount
 	if paused != nil {
-		stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+		life, cancel := f.untilEnd(m) // A replay may take longer than ctx allows, and each of its steps has a deadline.
+		defer cancel()
+		stop := context.AfterFunc(life, func() { _ = conn.Close() })
 		mount, err = paused.Relay(conn, o)
 		stop()
 	} else {
@@ -147,7 +150,7 @@ func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
 	if err != nil || jerr != nil {
 		return cmpErr(err, jerr)
 	}
-	return f.serveVisit(ctx, conn, visit, q.Path, fuse.Options{Name: q.Name, Root: root, Exclusive: q.Exclusive, Log: f.log})
+	return f.serveVisit(ctx, conn, visit, q.Path, fuse.Options{Name: q.Name, Root: root, Exclusive: q.Exclusive, Place: q.Place, Log: f.log})
 }
 
 // serveVisit answers a kernel elsewhere until it, the file system or this server ends.

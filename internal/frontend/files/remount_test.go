@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
+	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
@@ -167,4 +169,33 @@ func TestMountThatStaysAway(t *testing.T) {
 		t.Errorf("a file is made: %v", err)
 	}
 	unmountFiles(t, s, dir)
+}
+
+// A remount neither ends nor begins exclusivity, also for when the mount is made again.
+func TestRemountOfExclusiveMount(t *testing.T) {
+	tiertest.Standard(t)
+	needFUSE(t)
+	t.Parallel()
+	dir, other := mountPoint(t), mountPoint(t)
+	s := servertest.New(t)
+	defer mustStop(t, s)
+	mount := func(dir, flags string, remount bool) error {
+		return clienttest.ErrorOf(s.Control().MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir, Flags: flags, Remount: remount}))
+	}
+	makeFiles(t, s, "photos")
+	clienttest.NoError(t, errors.Join(mount(dir, fuse.OptionExclusive, false), mount(dir, "noexec", true)))
+	clienttest.NoError(t, clienttest.WriteSynced(dir+"/f", []byte("monday")))
+	clienttest.CreateVersion(t, client(t, s), "monday", "photos")
+	clienttest.NoError(t, clienttest.WriteSynced(dir+"/f", []byte("sunday")))
+	clienttest.Succeeds(t)(s.Control().RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@monday"}))
+	shows(t, dir, "f", "monday")
+	if err := mount(other, "", false); !errors.Is(err, fs.ErrExclusive) {
+		t.Fatalf("a second mount returns %v", err)
+	}
+	unmountFiles(t, s, dir)
+	clienttest.NoError(t, mount(other, "", false))
+	if err := mount(other, fuse.OptionExclusive, true); !errors.Is(err, atoll.ErrInvalid) {
+		t.Errorf("a remount as exclusive returns %v", err)
+	}
+	unmountFiles(t, s, other)
 }

@@ -32,7 +32,12 @@ func (m *fileMount) isPaused() bool {
 // place names a mount point among those of all servers.
 func (f *Mounts) place(m *fileMount) string {
 	machine, _ := os.Hostname() // If the name is not unique, a paused mount may lose its open files.
-	return fmt.Sprintf("%s:%s (%s)", cmp.Or(f.opts.Hostname, machine), m.Dir, f.opts.Dir)
+	machine = cmp.Or(f.opts.Hostname, machine)
+	host := f.env.Session().Process().Host
+	if host != machine {
+		machine = host + "/" + machine
+	}
+	return fmt.Sprintf("%s:%s (%s)", machine, m.Dir, f.opts.Dir)
 }
 
 // holderSocket is where the holder of a mount listens. Its name is no longer than the API's socket's.

@@ -335,7 +335,8 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 	case in.dead:
 		err = ErrStale
 	case len(p) > 0:
-		if err = f.forbidIf(in, off == in.size); err == nil {
+		replayed := c.repeating() && c.o.MaxLocks == 0 // An append-only file may have this append already.
+		if err = f.forbidIf(in, off == in.size || replayed); err == nil {
 			n, err = f.writeAt(ctx, in, p, off)
 			in.noteWriter(c)
 		}

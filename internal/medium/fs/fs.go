@@ -424,8 +424,8 @@ func (f *FS) Freeze(ctx context.Context, fn func(context.Context) error) error {
 	if err := f.index.saveEra(); err != nil {
 		return err
 	}
-	defer func() { _ = f.hideRecoveries(false) }() // an error fails the file system, not the version
-	if err := errors.Join(f.hideRecoveries(true), f.index.sync()); err != nil {
+	defer func() { _ = f.noteSnapshot(0) }() // an error fails the file system, not the version
+	if err := errors.Join(f.noteSnapshot(f.vol.State().LastNumber+1), f.index.sync()); err != nil {
 		return err
 	}
 	return fn(ctx)
@@ -436,6 +436,7 @@ func (f *FS) Freeze(ctx context.Context, fn func(context.Context) error) error {
 func (f *FS) Close(ctx context.Context) error {
 	if !f.closed.Load() {
 		f.pauseClients(ctx)
+		f.noteAbsentMounts()
 	}
 	if f.closed.Swap(true) {
 		return nil

@@ -20,10 +20,11 @@ import (
 const (
 	// recoveryGrace is how long a crashed session with a token keeps others from changes and locks.
 	recoveryGrace = 3 * time.Second
-	// replayGrace is the same limit for each step of the session's recovery.
-	replayGrace = 10 * time.Second
-	// totalGrace is the limit for all steps and attempts together.
-	totalGrace = 30 * time.Second
+	// longGrace is the same limit if the session's mount is probably alive: for each step of its recovery, and if
+	// it was on another machine than the primary that has crashed.
+	longGrace = 15 * time.Second
+	// totalGrace is the limit for all steps and attempts together. The session ends then.
+	totalGrace = MaxPause
 	// recoveryPoll is the polling interval of a client that waits for a recovery.
 	recoveryPoll = 10 * time.Millisecond
 	// maxCheckpointLocks bounds the locks of a session that can be recovered.
@@ -40,9 +41,9 @@ type recoveries struct {
 	replaying sync.Mutex // replaying is held while a request is replayed, and while a token is revoked.
 	conflicts sync.Mutex // conflicts guards the maps of every session's writer.
 
-	mu     sync.Mutex // mu is held while the record is changed and stored.
-	list   []*Client
-	hidden bool // The record is kept out of the index while a version is being made.
+	mu       sync.Mutex // mu is held while the record is changed and stored.
+	list     []*Client
+	snapshot uint64 // snapshot is the number of the version that is being made, or 0.
 }
 
 // recoverable holds a session's crash recovery state.
@@ -54,6 +55,7 @@ type recoverable struct {
 	diverged   atomic.Bool   // Another client has done so at any time.
 	marks      atomic.Uint64 // marks counts the requests that were marked as applied.
 	holdsAll   atomic.Bool   // The primary has crashed, so the session's holds and locks are unknown.
+	remote     atomic.Bool   // The mount was connected through a relay at its last checkpoint.
 	crashed    atomic.Int64  // crashed is the time of the crash or the last replay (Unix nanoseconds), or 0.
 	lostAt     atomic.Int64  // lostAt is the time of the first crash since the last recovery.
 	silence    atomic.Int64  // silence is the duration that NoteSilence recorded.
@@ -207,8 +209,8 @@ func (f *FS) pollRecoveries() error {
 func (c *Client) inGrace() bool {
 	s := c.session
 	crashed, grace := s.crashed.Load(), recoveryGrace
-	if s.replay.Load() != nil {
-		grace = replayGrace
+	if s.replay.Load() != nil || s.remote.Load() && !c.Intact() {
+		grace = longGrace
 	}
 	if crashed == 0 || s.token.Load() == 0 {
 		return false
@@ -220,6 +222,23 @@ func (c *Client) inGrace() bool {
 	served := c.f.sinceOutage(now)
 	age := func(since int64) time.Duration { return min(now.Sub(time.Unix(0, since)).Abs(), served) }
 	return age(crashed) <= grace && age(s.lostAt.Load()) <= totalGrace
+}
+
+// noteAbsentMounts keeps the next opening from waiting long for mounts that this one has lost, since their machines
+// are the ones at fault.
+func (f *FS) noteAbsentMounts() {
+	r, changed := &f.recoveries, false
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, c := range r.list {
+		absent := c.session.crashed.Load() != 0 && c.Intact()
+		if absent && c.session.remote.Swap(false) {
+			changed = true
+		}
+	}
+	if changed && f.Serves() && f.index.Prepared() {
+		_ = f.storeRecoveries(nil) // An error means that the file system has failed.
+	}
 }
 
 // repeating reports whether the client is replaying requests that had an answer.
@@ -348,8 +367,9 @@ func (c *Client) register(renew bool) (token uint64, err error) {
 	defer f.exit()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	listed := slices.Contains(r.list, c)
-	if listed && !renew {
+	listed, remote := slices.Contains(r.list, c), s.disconnect != nil
+	moved := remote != s.remote.Load() && f.index.Prepared() // A mount that only reads must not wait for replicas.
+	if listed && !renew && !moved {
 		return s.token.Load(), nil
 	}
 	if err := f.index.prepare(); err != nil {
@@ -362,6 +382,7 @@ func (c *Client) register(renew bool) (token uint64, err error) {
 		}
 		r.list = append(r.list, c)
 	}
+	s.remote.Store(remote)
 	if renew {
 		s.token.Store(uint64(time.Now().UnixNano()) ^ f.opts.Epoch<<48 | 1)
 		if c.HasLease() && s.disturbed.Load() { // Another client became active and may have missed the token.

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"reflect"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
 func journalOptions() ClientOptions {
@@ -107,6 +109,129 @@ func TestRecoveryOfAnotherState(t *testing.T) {
 	r.crash(Options{Medium: 7, Epoch: 4}) // Two attempts to open have failed.
 	_, err := r.Recover(at, journalOptions())
 	no(t, err)
+}
+
+// A session outlives a crash during a snapshot, but no other state with that snapshot's pages passes for such a crash.
+func TestCrashDuringSnapshot(t *testing.T) {
+	next := Options{Medium: 7, Epoch: 2}
+	for what, c := range map[string]struct {
+		made, restored bool
+		next           Options
+		want           error
+	}{
+		"before the version": {next: next},
+		"after the version":  {made: true, next: next},
+		"failed openings":    {made: true, next: Options{Medium: 7, Epoch: 4}},
+		"a restore":          {made: true, restored: true, next: next, want: ErrNoSession},
+		"a clone":            {made: true, next: Options{Medium: 8, Epoch: 2}, want: ErrNoSession},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newReopened(t)
+			_, _, at := sharer(t, r)
+			no(t, r.Freeze(t.Context(), func(ctx context.Context) (err error) {
+				if c.made {
+					_, err = r.v.Backup(ctx, volume.BackupOptions{})
+				}
+				r.index.Abort()
+				return err
+			}))
+			if r.Abort(); c.restored {
+				no(t, r.v.Restore(t.Context(), r.v.State().LastNumber))
+			}
+			r.v.Crash(func() {})
+			r.open(c.next)
+			recovered, err := r.Recover(at, journalOptions())
+			if err == nil {
+				err = recovered.Replay(0, func() {})
+			}
+			if err != c.want {
+				t.Errorf("%s: the recovery returns %v, want %v", what, err, c.want)
+			}
+		})
+	}
+}
+
+// The record of release 0.3.0 is read.
+func TestRecoveryAfterReleasedPrimary(t *testing.T) {
+	r := newReopened(t)
+	_, _, at := sharer(t, r)
+	b := r.index.batch()
+	b.delete(recoveryKey())
+	no(t, errors.Join(b.commit(), r.index.sync()))
+	r.crash(Options{Medium: 7, Epoch: 2})
+	_, err := r.Recover(at, journalOptions())
+	no(t, err)
+}
+
+// Others wait long for a mount that the crash of a primary has not hit, and briefly for any other.
+func TestLongGracePeriod(t *testing.T) {
+	local, remote := journalOptions(), journalOptions()
+	remote.Session.Disconnect = func() {}
+	crash := func(r *reopened, _ *Client) { r.crash(Options{Medium: 7, Epoch: 2}) }
+	for what, c := range map[string]struct {
+		first, then ClientOptions
+		fault       func(*reopened, *Client)
+		long        bool
+	}{
+		"a mount that has become remote": {local, remote, crash, true},
+		"a mount that has become local":  {remote, local, crash, false},
+		"a second crash":                 {remote, remote, func(r *reopened, c *Client) { crash(r, c); r.crash(Options{Medium: 7, Epoch: 3}) }, true},
+		"a stop after a crash":           {remote, remote, func(r *reopened, c *Client) { crash(r, c); r.reopen(Options{Medium: 7, Epoch: 3}) }, true},
+		"a move after the mount's death": {remote, remote, func(r *reopened, c *Client) { c.Abandon(); r.reopen(Options{Medium: 7, Epoch: 2}) }, false},
+	} {
+		r := newReopened(t)
+		mount := r.Attach(c.first)
+		checkpoint(t, mount)
+		mount.Suspend()
+		id, _, err := mount.ParkRecoverable(nil)
+		no(t, err)
+		mount, _, err = r.Resume(id, c.then, func() {})
+		no(t, err)
+		checkpoint(t, mount)
+		c.fault(r, mount)
+		mount = r.recoveries.list[0]
+		awaitedFor := func(d time.Duration) bool {
+			mount.session.crashed.Store(time.Now().Add(-d).UnixNano())
+			return mount.inGrace()
+		}
+		if awaitedFor(recoveryGrace+time.Second) != c.long || awaitedFor(longGrace+time.Second) {
+			t.Errorf("%s: want a long grace period: %v", what, c.long)
+		}
+	}
+}
+
+// A replay that makes progress is awaited for as long as its session lasts.
+func TestSlowReplayIsAwaited(t *testing.T) {
+	r := newReopened(t)
+	_, _, at := sharer(t, r)
+	r.crash(Options{Medium: 7, Epoch: 2})
+	c, err := r.Recover(at, journalOptions())
+	no(t, err)
+	c.session.lostAt.Add(-int64(time.Minute))
+	if no(t, c.Replay(0, func() {})); !c.inGrace() {
+		t.Error("others may change files during the replay")
+	}
+}
+
+// An append that an append-only file has already is replayed, but not for a client that may have forged it.
+func TestReplayToAppendOnlyFile(t *testing.T) {
+	for maxLocks, want := range []error{nil, ErrPerm} {
+		r, o := newReopened(t), journalOptions()
+		c, ino, at := sharer(t, r)
+		no(t, errors.Join(c.SetFlags(ino, AppendOnly), c.Write(t.Context(), ino, []byte("x"), 0, false), r.Sync(t.Context())))
+		r.crash(Options{Medium: 7, Epoch: 2})
+		o.MaxLocks = maxLocks
+		c, err := r.Recover(at, o)
+		no(t, err)
+		write := func() { err = c.Write(t.Context(), ino, []byte("x"), 0, false) }
+		if no(t, c.Replay(0, write)); err != want {
+			t.Errorf("with MaxLocks %d the replay returns %v, want %v", maxLocks, err, want)
+		}
+		no(t, c.Recovered(t.Context(), nil, o, func() {}))
+		if write(); err != ErrPerm {
+			t.Errorf("after the recovery an overwrite returns %v", err)
+		}
+	}
 }
 
 // Unlinked files are kept until it is known whether the kernel holds them, or it has not come back.
@@ -236,32 +361,40 @@ func TestCheckpointWithManyLocks(t *testing.T) {
 }
 
 func sampleRecoveries() storedRecoveries {
-	return storedRecoveries{7, 300, []storedRecovery{{1 << 63, 99, true, false, "user a", "hére", nil, false}, {id: 2, diverged: true, conflicts: []uint64{0, 300}}}}
+	return storedRecoveries{medium: 7, epoch: 300, list: []storedRecovery{
+		{id: 1 << 63, token: 99, lease: true, owner: "user a", place: "hére"}, {id: 2, diverged: true, conflicts: []uint64{0, 300}},
+	}}
 }
 
 func TestGoldenRecoveries(t *testing.T) {
 	want := sampleRecoveries()
-	golden(t, "v1.recoveries", want.encode())
-	if got, err := decodeRecoveries(want.encode()); err != nil || !reflect.DeepEqual(got, want) {
+	if got, err := decodeRecoveries(want.encode(1)); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("read %+v, %v", got, err)
+	}
+	want.list[1].remote, want.snapshot = true, 5
+	golden(t, "v1.recoveries", want.encode(1))
+	golden(t, "v2.recoveries", want.encode(2))
+	if got, err := decodeRecoveries(want.encode(2)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("read %+v, %v", got, err)
 	}
 }
 
 func TestGoldenExclusiveSession(t *testing.T) {
-	crashed := storedRecoveries{7, 300, []storedRecovery{{id: 2, token: 99, lease: true, exclusive: true}}}
+	crashed := storedRecoveries{medium: 7, epoch: 300, list: []storedRecovery{{id: 2, token: 99, lease: true, exclusive: true}}}
 	parked := storedSessions{medium: 7, epoch: 300, list: []storedSession{{id: 2, lease: true, exclusive: true}}}
-	golden(t, "v1.exclusive", append(crashed.encode(), parked.encode()...))
+	golden(t, "v1.exclusive", append(crashed.encode(1), parked.encode()...))
 }
 
 func FuzzRecoveries(f *testing.F) {
 	sample := sampleRecoveries()
-	f.Add(sample.encode())
+	f.Add(sample.encode(1))
+	f.Add(sample.encode(2))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := decodeRecoveries(b)
 		if err != nil {
 			return
 		}
-		if again, err := decodeRecoveries(r.encode()); err != nil || !reflect.DeepEqual(again, r) {
+		if again, err := decodeRecoveries(r.encode(recoveryVersion)); err != nil || !reflect.DeepEqual(again, r) {
 			t.Errorf("%+v is read back as %+v, %v", r, again, err)
 		}
 	})

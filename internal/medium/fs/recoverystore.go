@@ -12,7 +12,7 @@ import (
 
 const (
 	recoveryMagic   = "atollrec"
-	recoveryVersion = 1
+	recoveryVersion = 2
 	// MaxJournal is how many requests a journal may have. The index remembers as many of each session.
 	MaxJournal = 1 << 16
 	// lostNumbers is how many inode numbers are left out after a crash, because a kernel may know
@@ -21,15 +21,20 @@ const (
 )
 
 // Sessions that can be recovered: "atollrec", then unsigned varints. A list or a text begins with its
-// length. The record holds for the next opening only, and no version has it.
+// length. The record holds for the next opening only. The one that a snapshot contains names that snapshot,
+// and holds only while the medium has given out no higher number, as a restore does. Version 1 lacks the last
+// line and the flag 8, and is stored beside version 2 except during a snapshot.
 //
-//	version (1), medium, epoch in which it was written
+//	version (2), medium, epoch in which it was written
 //	list of sessions:
 //	  number, token (0 for none), flags (1 has the lease, 2 has seen changes of others,
-//	  4 is exclusive), owner (text), place (text), list of inodes that it writes through (0 for all)
+//	  4 is exclusive, 8 is remote), owner (text), place (text),
+//	  list of inodes that it writes through (0 for all)
+//	number of the snapshot that is being made (0 for none)
 type storedRecoveries struct {
 	medium, epoch uint64
 	list          []storedRecovery
+	snapshot      uint64
 }
 
 type storedRecovery struct {
@@ -38,15 +43,22 @@ type storedRecovery struct {
 	owner, place    string
 	conflicts       []uint64
 	exclusive       bool
+	remote          bool
 }
 
-func (r *storedRecoveries) encode() []byte {
-	b := appendVarints([]byte(recoveryMagic), recoveryVersion, r.medium, r.epoch, uint64(len(r.list)))
+// recoveryKey returns the key of the record. Earlier releases delete it when they open the file system.
+func recoveryKey() []byte { return []byte{keyRecovery, 0} }
+
+func (r *storedRecoveries) encode(version uint64) []byte {
+	b := appendVarints([]byte(recoveryMagic), version, r.medium, r.epoch, uint64(len(r.list)))
 	for _, s := range r.list {
-		b = appendVarints(b, s.id, s.token, bit(s.lease)|bit(s.diverged)<<1|bit(s.exclusive)<<2)
+		b = appendVarints(b, s.id, s.token, bit(s.lease)|bit(s.diverged)<<1|bit(s.exclusive)<<2|bit(s.remote && version > 1)<<3)
 		b = append(appendVarints(b, uint64(len(s.owner))), s.owner...)
 		b = append(appendVarints(b, uint64(len(s.place))), s.place...)
 		b = appendVarints(appendVarints(b, uint64(len(s.conflicts))), s.conflicts...)
+	}
+	if version > 1 {
+		b = appendVarints(b, r.snapshot)
 	}
 	return b
 }
@@ -63,13 +75,17 @@ func decodeRecoveries(b []byte) (storedRecoveries, error) {
 		return storedRecoveries{}, fmt.Errorf("sessions to recover: wrong magic: %w", atoll.ErrCorrupt)
 	}
 	v := &varints{rest: b[len(recoveryMagic):]}
-	if version := v.number(); version != recoveryVersion {
+	version := v.number()
+	if version < 1 || version > recoveryVersion {
 		return storedRecoveries{}, fmt.Errorf("sessions to recover in format %d: %w", version, atoll.ErrVersion)
 	}
 	r := storedRecoveries{medium: v.number(), epoch: v.number(), list: readList(v, func() storedRecovery {
-		id, token, flags := v.number(), v.number(), v.atMost(7)
-		return storedRecovery{id, token, flags&1 != 0, flags&2 != 0, v.text(), v.text(), readList(v, v.number), flags&4 != 0}
+		id, token, flags := v.number(), v.number(), v.atMost(15)
+		return storedRecovery{id, token, flags&1 != 0, flags&2 != 0, v.text(), v.text(), readList(v, v.number), flags&4 != 0, flags&8 != 0}
 	})}
+	if version > 1 {
+		r.snapshot = v.number()
+	}
 	if v.bad || len(v.rest) > 0 {
 		return storedRecoveries{}, fmt.Errorf("sessions to recover: %w", atoll.ErrCorrupt)
 	}
@@ -84,18 +100,26 @@ func (f *FS) storeRecoveries(revoked *Client) error {
 	if f.closed.Load() {
 		return atoll.ErrClosed
 	}
-	r := storedRecoveries{medium: f.opts.Medium, epoch: f.opts.Epoch}
+	r := storedRecoveries{medium: f.opts.Medium, epoch: f.opts.Epoch, snapshot: f.recoveries.snapshot}
 	for _, c := range f.recoveries.list {
 		s := c.session
-		r.list = append(r.list, storedRecovery{c.id, s.token.Load() * bit(c != revoked), c.HasLease(), s.diverged.Load(), s.owner, s.mountPoint, c.storedConflicts(), s.exclusive})
+		r.list = append(r.list, storedRecovery{
+			id: c.id, token: s.token.Load() * bit(c != revoked), lease: c.HasLease(), diverged: s.diverged.Load(),
+			owner: s.owner, place: s.mountPoint, conflicts: c.storedConflicts(), exclusive: s.exclusive, remote: s.remote.Load(),
+		})
 	}
 	b := f.index.batch()
-	if len(r.list) == 0 || f.recoveries.hidden {
-		b.delete([]byte{keyRecovery})
+	if len(r.list) == 0 {
+		b.delete(recoveryKey())
 		b.delete(witnessKey())
 	} else {
-		b.set([]byte{keyRecovery}, r.encode())
+		b.set(recoveryKey(), r.encode(recoveryVersion))
 		b.set(witnessKey(), count(0))
+	}
+	if len(r.list) == 0 || r.snapshot != 0 {
+		b.delete([]byte{keyRecovery})
+	} else {
+		b.set([]byte{keyRecovery}, r.encode(1))
 	}
 	if err := b.commit(); err != nil {
 		return err
@@ -110,16 +134,41 @@ func (f *FS) storeRecoveries(revoked *Client) error {
 	return err
 }
 
-// hideRecoveries takes the record out of the index, or puts it back. A version that had it could
-// be restored, and pass for the state that a crash has left.
-func (f *FS) hideRecoveries(hide bool) error {
+// noteSnapshot stores the number of the version that is about to be made, or 0 afterwards. Otherwise that version
+// could be restored, and pass for the state that a crash has left.
+func (f *FS) noteSnapshot(number uint64) error {
 	r := &f.recoveries
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.hidden = hide; len(r.list) == 0 {
+	r.snapshot = number
+	if len(r.list) == 0 {
 		return nil
 	}
 	return f.storeRecoveries(nil)
+}
+
+// readRecoveries returns the stored record. It is empty if the index has come from a version.
+func (f *FS) readRecoveries() (storedRecoveries, error) {
+	v, err := f.index.get(recoveryKey())
+	if err == ErrNotExist {
+		v, err = f.index.get([]byte{keyRecovery})
+	}
+	if err == ErrNotExist {
+		return storedRecoveries{}, nil
+	} else if err != nil {
+		return storedRecoveries{}, err
+	}
+	r, err := decodeRecoveries(v)
+	if err != nil {
+		f.log.Warn("sessions of mounts not read; their open files will return errors", "err", err)
+	}
+	if r.snapshot == 0 {
+		return r, nil
+	}
+	if !f.follows(r.medium, r.epoch) || f.vol.State().LastNumber > r.snapshot {
+		return storedRecoveries{}, nil
+	}
+	return r, nil
 }
 
 // loadRecoveries attaches the sessions that remain from when the file system was last open, as crashed ones unless
@@ -131,13 +180,8 @@ func (f *FS) loadRecoveries() error {
 	if err != nil || !found {
 		return err
 	}
-	v, err := f.index.get(from)
-	var r storedRecoveries
-	if err == nil {
-		if r, err = decodeRecoveries(v); err != nil {
-			f.log.Warn("sessions of mounts not read; their open files will return errors", "err", err)
-		}
-	} else if err != ErrNotExist {
+	r, err := f.readRecoveries()
+	if err != nil {
 		return err
 	}
 	for _, s := range r.list {
@@ -192,6 +236,7 @@ func (f *FS) loadRecoveries() error {
 		}
 		s := c.session
 		s.token.Store(stored.token)
+		s.remote.Store(stored.remote)
 		s.checkpointed.Store(true)
 		s.conflicts = map[uint64]*conflict{}
 		for _, ino := range stored.conflicts {

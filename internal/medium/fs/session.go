@@ -54,7 +54,7 @@ type SessionOptions struct {
 	// Journal says that the mount may keep a journal, for Recover.
 	Journal bool
 	// Disconnect, if not nil, causes the client to be abandoned soon. It is called when the mount has given up the
-	// connection.
+	// connection. It is nil for a mount of the primary's own server.
 	Disconnect func()
 }
 

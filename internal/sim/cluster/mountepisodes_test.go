@@ -3,8 +3,10 @@ package cluster
 import (
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
@@ -28,6 +30,49 @@ func (w *world) crashOthers() {
 	w.within(w.plan.recovery, "all servers start", w.allServe)
 	concurrently(w.media, (*medium).pause)
 	concurrently(w.media, (*medium).checkMounts)
+}
+
+// delayMount kills a primary, often during a snapshot, while a mount elsewhere has an unsynced write. That mount must
+// last, although it cannot reach the successor for some seconds.
+func (w *world) delayMount() {
+	w.logf("episode: late mount")
+	media, gateways := filter(w.media, func(m *medium) bool { return m.kind == fileSystem }), w.gateways()
+	if len(media) == 0 || len(gateways) < 2 {
+		return
+	}
+	m, late := pick(w, media...), pick(w, gateways...)
+	victim, p := pick(w, filter(gateways, func(m *machine) bool { return m != late })...), late.newMountPoint(m.name)
+	p.clients++
+	defer p.Close()
+	w.within(w.plan.recovery, "a mount", func() error { return p.mount(w.ctx) })
+	_, err := call(w, w.api().Volumes.MoveVolume, &atollv1.MoveVolumeRequest{Name: m.name, To: victim.name, Force: true})
+	if err != nil {
+		return
+	}
+	time.Sleep(time.Second)
+	defer w.expectMountsToLast([]*medium{m}, victim)()
+	w.must("an unsynced write", p.kernel.run(func(k *kernel) error {
+		f, err := k.open("unsynced", true)
+		if err != nil {
+			return err
+		}
+		defer f.close()
+		return f.write([]byte("x"))
+	}))
+	var wg sync.WaitGroup
+	if w.oneIn(2) {
+		wg.Go(func() { _, _ = m.newVersion() })
+		time.Sleep(w.between(time.Millisecond, 100*time.Millisecond))
+	}
+	wg.Go(func() { w.inject(killFault, victim, w.between(100*time.Millisecond, 20*time.Second)) })
+	heal := late.unplug()
+	time.Sleep(w.between(5*time.Second, 9*time.Second))
+	heal()
+	wg.Wait()
+	w.within(w.plan.recovery, "all servers start", w.allServe)
+	m.pause()
+	m.checkMounts()
+	w.covered("late mount")
 }
 
 // mountExclusively takes an exclusive mount through a crash of another machine. It must last, and keep other mounts out.
