@@ -90,7 +90,17 @@ def shared_steps(mount: str, name: str) -> list[Callable[[int], None]]:
             lines[author] = int(number) + 1
         time.sleep(0.05)
 
-    return [count_in_mapping, follow_log]
+    def replace_file(n: int) -> None:
+        flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY
+        with open(os.open(f"{name}.new", flags, dir_fd=top), "w") as new:
+            new.write(f"{name} {n}\n" * 1000)
+        os.rename(f"{name}.new", "replaced", src_dir_fd=top, dst_dir_fd=top)
+        with open(os.open("replaced", os.O_RDONLY, dir_fd=top)) as current:
+            whole = current.readlines()
+        assert len(whole) == 1000 and len(set(whole)) == 1, (len(whole), set(whole))
+        time.sleep(0.1)
+
+    return [count_in_mapping, follow_log, replace_file]
 
 
 def main() -> None:
