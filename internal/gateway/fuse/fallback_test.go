@@ -63,6 +63,8 @@ func TestCrashDuringPauseLosesLock(t *testing.T) {
 	c := newCrashing(t, false)
 	startScript(t, c.Dir()).says("exec 3>lock; flock 3", "")
 	c.pause()
+	no(t, c.resume(false)) // A mount at the primary has the short grace period.
+	c.pause()
 	c.p.crash()
 	other := c.p.f.Attach(fs.ClientOptions{})
 	file, err := other.Lookup(fs.Root, "lock")
