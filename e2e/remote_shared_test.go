@@ -134,6 +134,10 @@ func TestRemoteSharedWithRelease(t *testing.T) {
 		s.writeVolume(name, 0, markedData(byte(len(name)), 8192))
 		s.atoll("remote", "copy", "vault", name)
 	}
+	current.atoll("backup", "vm/current", "--name", "older")
+	current.writeVolume("vm/current", 0, markedData(1, 4096))
+	current.atoll("remote", "rule", "set", "nightly", "vault", "vm/current", "--keep", "yearly=1")
+	eventually(t, "the rule has copied the named version and its own", func() bool { return current.copyState("vault", "vm/current").Version == 3 })
 	current.atoll("mv", "vm/current", "renamed")
 	labeled := func() bool {
 		labels, _ := filepath.Glob(filepath.Join(dir, "store", "labels", "*", "*"))
@@ -146,6 +150,7 @@ func TestRemoteSharedWithRelease(t *testing.T) {
 	newClient := *released
 	newClient.program = current.program
 	newClient.refuses(1, "newer server", "remote", "restore", "vault", "--all", "--from", "01234567")
+	newClient.refuses(2, "either copies or all", "remote", "restore", "vault", "--all", "--live")
 	newClient.refuses(1, "--existing needs", "remote", "add", "typo", filepath.Join(dir, "typo"), "--unencrypted", "--existing")
 	released.atoll("remote", "restore", "vault", "--all")
 	current.atoll("remote", "restore", "vault", "--all")
