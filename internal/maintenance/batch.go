@@ -80,7 +80,8 @@ func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
 		}
 		members, media = append(members, s), append(media, s.medium)
 	}
-	versions, failures := w.opts.Versions.SnapshotAvailable(ctx, media, "by schedule", map[string]string{PropMadeBy: b.madeBy()})
+	props := map[string]string{PropMadeBy: b.madeBy(), propDueAt: now.UTC().Format(time.RFC3339)}
+	versions, failures := w.opts.Versions.SnapshotAvailable(ctx, media, "by schedule", props)
 	groups := b.groups(w.cat.State().Cluster, versions)
 	specs := make([]string, len(members))
 	for i, s := range members {

@@ -3,12 +3,14 @@ package maintenance
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/settings"
 )
 
 // fakeVersions holds the versions of one medium.
@@ -62,6 +64,25 @@ func TestScheduleSetDuringRun(t *testing.T) {
 		check(w.RunSchedules(ctx, now))
 		if len(versions.made) != 2 || versions.deleted != wantDeleted {
 			t.Errorf("set to %q: %d versions made in two days, %d deleted", spec, len(versions.made), versions.deleted)
+		}
+	}
+}
+
+// A second version in a period, as after a retry or a schedule that was ended and set again, takes no slot.
+func TestExtraVersionDisplacesNone(t *testing.T) {
+	for hours, want := range map[[4]int][]uint64{
+		{0, 24, 48, 72}: {2, 1},
+		{0, 24, 30, 31}: {3},
+		{0, 5, 24, 30}:  nil,
+		{0, 5, 24, 48}:  {2, 1},
+	} {
+		var versions []*atollv1.Version
+		for i, hour := range hours {
+			props := map[string]string{PropMadeBy: "daily", propDueAt: time.Date(2026, 1, 5, hour, 0, 0, 0, time.UTC).Format(time.RFC3339)}
+			versions = append(versions, &atollv1.Version{Number: uint64(i + 1), Properties: props})
+		}
+		if got := surplus([]settings.Rule{{Name: "daily", Keep: 2}}, versions); !slices.Equal(got, want) {
+			t.Errorf("hours %v: deletes %v, want %v", hours, got, want)
 		}
 	}
 }

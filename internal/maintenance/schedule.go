@@ -20,6 +20,9 @@ import (
 // PropMadeBy is the version property that names the schedule rules for which the version was made.
 const PropMadeBy = "schedule"
 
+// propDueAt is the version property with the leader's time when the version was due, in RFC 3339.
+const propDueAt = "schedule-time"
+
 // due lists the rules whose last version dates from an earlier period.
 func due(rules []settings.Rule, last map[string]time.Time, now time.Time) []settings.Rule {
 	return slices.DeleteFunc(slices.Clone(rules), func(r settings.Rule) bool {
@@ -28,31 +31,46 @@ func due(rules []settings.Rule, last map[string]time.Time, now time.Time) []sett
 }
 
 // surplus lists the numbers of the versions that no rule keeps any more. The input may be in any order.
+// A rule gets a second version in a period after a retry, or if its schedule is ended and set again. That takes
+// no slot: the period's first and last versions both stay.
 func surplus(rules []settings.Rule, versions []*atollv1.Version) []uint64 {
 	versions = slices.Clone(versions)
 	slices.SortFunc(versions, func(a, b *atollv1.Version) int { return cmp.Compare(b.Number, a.Number) })
-	left := map[string]int{}
+	kept := map[uint64]bool{}
 	for _, r := range rules {
-		left[r.Name] = r.Keep
+		periods := byPeriod(r, versions)
+		for _, period := range periods[:min(len(periods), r.Keep)] {
+			kept[period[0]], kept[period[len(period)-1]] = true, true
+		}
 	}
 	var out []uint64
 	for _, v := range versions {
-		by := v.Properties[PropMadeBy]
-		if by == "" {
-			continue
-		}
-		kept := false
-		for name := range strings.SplitSeq(by, ",") {
-			if left[name] > 0 {
-				left[name]--
-				kept = true
-			}
-		}
-		if !kept && !v.Protected {
+		if v.Properties[PropMadeBy] != "" && !kept[v.Number] && !v.Protected {
 			out = append(out, v.Number)
 		}
 	}
 	return out
+}
+
+// byPeriod groups the numbers of a rule's successive versions by their periods. A version of an older release
+// has no time, and counts as a period.
+func byPeriod(r settings.Rule, versions []*atollv1.Version) (periods [][]uint64) {
+	var previous time.Time
+	for _, v := range versions {
+		if !slices.Contains(strings.Split(v.Properties[PropMadeBy], ","), r.Name) {
+			continue
+		}
+		var period time.Time
+		dueAt, err := time.Parse(time.RFC3339, v.Properties[propDueAt])
+		if err == nil {
+			period = r.Period(dueAt)
+		}
+		if period.IsZero() || !period.Equal(previous) {
+			periods = append(periods, nil)
+		}
+		periods[len(periods)-1], previous = append(periods[len(periods)-1], v.Number), period
+	}
+	return periods
 }
 
 // RunSchedules makes and removes the versions that schedules want at a time.
