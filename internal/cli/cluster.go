@@ -30,7 +30,8 @@ func (a *App) ClusterCommand(restore Restore, recoverCluster Recover) *cobra.Com
 		Long: `Write the cluster's metadata to a file: nodes, names, users, owners, settings,
 and the private key of the cluster's CA. Protect the file like a password. It
 contains no user data. An old backup is still usable: a restore recovers later
-changes from the storage nodes.`,
+changes from the storage nodes. An existing FILE is replaced only if it is an
+earlier backup, or empty.`,
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll cluster backup /backup/atoll-$(date +%F).meta",
 		RunE:    func(cmd *cobra.Command, args []string) error { return a.backupCluster(cmd, args[0]) },
@@ -91,6 +92,29 @@ lost its data. Stop all servers first, and start them unchanged afterwards.`,
 	return cmd
 }
 
+// checkReplaceable refuses to put a backup in the place of anything but an empty file or one with the same magic.
+func checkReplaceable(path string, backup []byte) error {
+	info, err := os.Stat(path)
+	if err != nil || info.Mode().IsRegular() && info.Size() == 0 { // Writing reports a bad path.
+		return nil
+	}
+	magic := make([]byte, 4)
+	if info.Mode().IsRegular() && info.Size() >= int64(len(magic)) {
+		f, err := os.Open(path)
+		if err == nil {
+			defer f.Close()
+			_, err = io.ReadFull(f, magic)
+		}
+		if err != nil {
+			return fmt.Errorf("check whether %s is an earlier backup: %v: %w", path, err, atoll.ErrInvalid)
+		}
+		if bytes.HasPrefix(backup, magic) {
+			return nil
+		}
+	}
+	return api.WithHint(fmt.Errorf("%s %w, and is not a backup of the metadata", path, atoll.ErrExist), "name another file, or remove it first")
+}
+
 // backupCluster writes the file beside its name first, so that a backup that was
 // cut short never takes the place of a good one.
 func (a *App) backupCluster(cmd *cobra.Command, path string) error {
@@ -114,6 +138,9 @@ func (a *App) backupCluster(cmd *cobra.Command, path string) error {
 	}
 	if path == "-" {
 		_, err := all.WriteTo(a.Out)
+		return err
+	}
+	if err := checkReplaceable(path, all.Bytes()); err != nil {
 		return err
 	}
 	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // mode 0600
