@@ -24,6 +24,10 @@ type Rule struct {
 	Name  string        // Name is one of hourly to yearly, or has the form every-15m.
 	Every time.Duration // Every is the period of an "every" rule, and otherwise 0.
 	Keep  int
+
+	// Days, weeks, months and years begin at this time of day in this zone, which is nil for UTC.
+	startsAt time.Duration
+	zone     *time.Location
 }
 
 // These constants bound schedules.
@@ -81,19 +85,11 @@ func ParseSchedule(text string) ([]Rule, error) {
 
 // Period returns the beginning of the period that t lies in.
 func (r Rule) Period(t time.Time) time.Time {
-	t = t.UTC()
-	day := time.Date(t.Year(), t.Month(), t.Day(), 0, 0, 0, 0, time.UTC)
-	switch r.Name {
-	case "hourly":
-		return t.Truncate(time.Hour)
-	case "daily":
-		return day
-	case "weekly":
-		return day.AddDate(0, 0, -(int(day.Weekday())+6)%7)
-	case "monthly":
-		return time.Date(t.Year(), t.Month(), 1, 0, 0, 0, 0, time.UTC)
-	case "yearly":
-		return time.Date(t.Year(), 1, 1, 0, 0, 0, 0, time.UTC)
+	switch {
+	case r.followsCalendar():
+		return r.calendarPeriod(t)
+	case r.Name == "hourly":
+		return t.UTC().Truncate(time.Hour)
 	}
 	return time.Unix(t.Unix()-t.Unix()%int64(r.Every/time.Second), 0).UTC()
 }
