@@ -10,10 +10,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/settings"
 )
 
-// copyProblems returns, for each remote, a problem for the media whose copies are overdue, and a
-// note for the others whose last attempt failed. The leader publishes them. Their texts do not
+// copyProblems returns, for each remote, a problem for the media whose copies are overdue, a
+// note for the others whose last attempt failed, and a problem for each paused rule. The leader publishes them. Their texts do not
 // change with the time, since every change is written to the catalog.
 func copyProblems(st *catalog.State, now time.Time) (out []catalog.Problem) {
 	overdue, failed := map[string][]catalog.RemoteCopy{}, map[string][]catalog.RemoteCopy{}
@@ -27,6 +28,14 @@ func copyProblems(st *catalog.State, now time.Time) (out []catalog.Problem) {
 	for _, remote := range slices.Sorted(maps.Keys(st.Remotes)) {
 		add := func(code string, severity catalog.Severity, text, fix string) {
 			out = append(out, catalog.Problem{Code: code, Severity: severity, Object: remote, Text: text, Fix: fix, Private: true})
+		}
+		for _, r := range pausedRules(st, remote) {
+			severity, text := catalog.SeverityNote, fmt.Sprintf("rule %q is paused, and copies nothing to remote %s", r.Name, remote)
+			if missedRun(r, now) {
+				severity, text = catalog.SeverityDegraded, text+"; it has missed a run"
+			}
+			add("copy-paused", severity, text, fmt.Sprintf("run %q, or remove the rule", "atoll remote rule resume "+r.Name))
+			out[len(out)-1].Object += "/" + r.Name
 		}
 		look := fmt.Sprintf("%q shows each medium's last copy and error", "atoll remote status "+remote)
 		if copies := overdue[remote]; len(copies) > 0 {
@@ -51,6 +60,24 @@ func copyProblems(st *catalog.State, now time.Time) (out []catalog.Problem) {
 	return append(out, storeDamageProblems(st)...)
 }
 
+// pausedRules returns the paused rules of a remote, except those whose paths active rules have taken over.
+func pausedRules(st *catalog.State, remote string) []catalog.RemoteRule {
+	uncovered := func(path string) bool {
+		_, covered := st.RuleOf(remote, path)
+		return !covered
+	}
+	return slices.DeleteFunc(st.RulesFor(remote), func(r catalog.RemoteRule) bool {
+		takenOver := len(r.Paths) > 0 && !slices.ContainsFunc(r.Paths, uncovered)
+		return !r.Paused || takenOver
+	})
+}
+
+// missedRun reports whether a rule has been paused for longer than its interval.
+func missedRun(r catalog.RemoteRule, now time.Time) bool {
+	periods, _ := settings.ParseSchedule(r.Keep) // The schedule was checked when it was set.
+	return now.Sub(r.State.Since) > settings.Interval(periods)
+}
+
 // oldestOf returns the oldest of some copies, and a phrase that names their media.
 func oldestOf(copies []catalog.RemoteCopy) (catalog.RemoteCopy, string) {
 	c := slices.MinFunc(copies, func(a, b catalog.RemoteCopy) int {
@@ -66,6 +93,7 @@ func oldestOf(copies []catalog.RemoteCopy) (catalog.RemoteCopy, string) {
 type copyCollector struct {
 	s                                *Monitor
 	age, sent, overdue, failed, each *prometheus.Desc
+	paused                           *prometheus.Desc
 }
 
 func newCopyCollector(s *Monitor) copyCollector {
@@ -76,13 +104,14 @@ func newCopyCollector(s *Monitor) copyCollector {
 		sent:    healthDesc("remote_copy_sent_bytes", "Bytes that a medium's last good copy sent to a remote."+leader, "name", "remote"),
 		each:    healthDesc("remote_copy_overdue", "1 if a medium's copy at a remote is overdue, else 0."+leader, "name", "remote"),
 		overdue: healthDesc("remote_overdue_media", "Media whose copy at a remote is overdue."+leader, "remote"),
+		paused:  healthDesc("remote_paused_rules", "Paused rules of a remote whose media no other rule has taken over."+leader, "remote"),
 		failed:  healthDesc("remote_failed_media", "Media whose last attempt at a copy to a remote failed."+leader, "remote"),
 	}
 }
 
 // Describe implements prometheus.Collector.
 func (c copyCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.age, c.sent, c.each, c.overdue, c.failed} {
+	for _, d := range []*prometheus.Desc{c.age, c.sent, c.each, c.overdue, c.failed, c.paused} {
 		out <- d
 	}
 }
@@ -123,5 +152,6 @@ func (c copyCollector) collect(st *catalog.State, now time.Time, out chan<- prom
 	for remote := range st.Remotes {
 		gauge(c.overdue, overdue[remote], remote)
 		gauge(c.failed, failed[remote], remote)
+		gauge(c.paused, float64(len(pausedRules(st, remote))), remote)
 	}
 }

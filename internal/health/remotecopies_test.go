@@ -59,6 +59,7 @@ func TestCopyMetrics(t *testing.T) {
 		catalog.RemoteCopy{Name: "twice", Last: catalog.GoodCopy{Time: copiedAt.Add(50 * time.Minute)}},
 		catalog.RemoteCopy{Name: "new", Interval: time.Hour, Since: copiedAt},
 	)
+	st.RemoteRules = map[string]catalog.RemoteRule{"all": {Name: "all", Remote: "vault", Paused: true}}
 	collector := prometheus.CollectorFunc(func(out chan<- prometheus.Metric) { newCopyCollector(nil).collect(st, copiedAt.Add(time.Hour), out) })
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector)
@@ -76,9 +77,35 @@ func TestCopyMetrics(t *testing.T) {
 		"atoll_remote_copy_age_seconds": "late=3600 twice=600 ",
 		"atoll_remote_copy_overdue":     "late=1 new=0 twice=0 ",
 		"atoll_remote_overdue_media":    "vault=1 ",
+		"atoll_remote_paused_rules":     "vault=1 ",
 	} {
 		if got[name] != want {
 			t.Errorf("%s: %s, want %s", name, got[name], want)
+		}
+	}
+}
+
+func TestPausedRules(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		after time.Duration
+		wider bool
+		want  catalog.Severity
+	}{
+		{name: "just paused", after: time.Hour, want: catalog.SeverityNote},
+		{name: "has missed a run", after: 25 * time.Hour, want: catalog.SeverityDegraded},
+		{name: "taken over", after: 25 * time.Hour, wider: true},
+	} {
+		st := stateWithCopies()
+		st.RemoteRules = map[string]catalog.RemoteRule{
+			"pg": {Name: "pg", Remote: "vault", Paths: []string{"pg"}, Keep: "daily=7", Paused: true, State: catalog.RuleState{Since: copiedAt}},
+		}
+		if c.wider {
+			st.RemoteRules["all"] = catalog.RemoteRule{Name: "all", Remote: "vault", Keep: "daily=7"}
+		}
+		got := copyProblems(st, copiedAt.Add(c.after))
+		if c.wider && len(got) != 0 || !c.wider && (len(got) != 1 || got[0].Code != "copy-paused" || got[0].Severity != c.want) {
+			t.Errorf("%s: %+v", c.name, got)
 		}
 	}
 }

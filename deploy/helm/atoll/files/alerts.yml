@@ -50,6 +50,13 @@ groups:
         annotations:
           summary: The copies of {{ $value }} media at the remote {{ $labels.remote }} are overdue.
           description: '"atoll remote status" names them and tells why.'
+      - alert: AtollRulePaused
+        expr: max by (remote) (atoll_remote_paused_rules) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: Paused rules copy nothing to the remote {{ $labels.remote }}.
+          description: '"atoll remote rule ls" names them; resume or remove them.'
       - alert: AtollDiskErrors
         expr: increase(atoll_node_io_errors_total[1h]) > 0
         labels: {severity: ticket}
