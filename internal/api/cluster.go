@@ -57,7 +57,7 @@ func aboutServer(r *http.Request) bool {
 	path := r.URL.Path
 	return changesServer(path) || strings.HasPrefix(path, "/debug/") || slices.Contains([]string{
 		rpcs.ClusterServiceGetConfigProcedure, rpcs.ClusterServiceDiagnoseProcedure, rpcs.MountServiceListMountsProcedure,
-		CodePath, "/metrics", "/healthz",
+		rpcs.ClusterServiceListReplacementWarningsProcedure, CodePath, "/metrics", "/healthz",
 	}, path)
 }
 

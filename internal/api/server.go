@@ -32,6 +32,7 @@ type Backend interface {
 	AdoptSegments(ctx context.Context, req *atollv1.AdoptSegmentsRequest) (*atollv1.Volume, error)
 	DiscardSegments(ctx context.Context, req *atollv1.DiscardSegmentsRequest) (*atollv1.DiscardSegmentsResponse, error)
 	AddDisk(ctx context.Context, req *atollv1.AddDiskRequest) (*atollv1.Node, error)
+	ListReplacementWarnings(ctx context.Context, req *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error)
 	FinalizeUpgrade(ctx context.Context, req *atollv1.FinalizeUpgradeRequest) (*atollv1.FinalizeUpgradeResponse, error)
 	Config(ctx context.Context) ([]*atollv1.Setting, error)
 	SetConfig(ctx context.Context, req *atollv1.SetConfigRequest) (*atollv1.SetConfigResponse, error)

@@ -23,7 +23,7 @@ import (
 //	6  rules for copies to remotes; disk classes; e-mail addresses as user names;
 //	   buckets, which are file systems of format 3, and access keys
 //	7  split copysets; a minimum of replicas; ranges of abandoned segments in heads;
-//	   exclusive volumes and mounts; access keys on standby
+//	   exclusive volumes and mounts; access keys on standby; options of rules
 const Level = 7
 
 // LevelFieldExpiry is the level from which hash fields can expire.
@@ -64,6 +64,9 @@ const LevelRoster = 7
 // LevelMinReplicas is the level from which writes can require a minimum of replicas, which older
 // servers would ignore.
 const LevelMinReplicas = 7
+
+// LevelRuleOptions is the level from which a rule can have RuleOptions, which older servers would drop.
+const LevelRuleOptions = 7
 
 // LevelExclusive is the level from which a volume or a mount can be exclusive, which older servers would ignore.
 const LevelExclusive = 7

@@ -26,6 +26,7 @@ type RemoteRule struct {
 	Paths []string `json:"paths,omitempty"`
 	// Keep is a schedule. Its shortest period says how often to copy, and all of it what the store retains.
 	Keep string `json:"keep"`
+	RuleOptions
 	// A paused rule neither makes nor deletes copies.
 	Paused bool `json:"paused,omitempty"`
 
@@ -33,9 +34,25 @@ type RemoteRule struct {
 	State RuleState `json:"state,omitzero"`
 }
 
+// RuleOptions are the settings of a rule that need LevelRuleOptions.
+type RuleOptions struct {
+	// Exclude has names of media and directories that the rule leaves out, unless a longer path covers them.
+	Exclude []string `json:"exclude,omitempty"`
+	// At is the time of day, as HH:MM, at which the days, weeks, months and years of Keep begin, and
+	// TimeZone is its IANA zone. Empty ones mean midnight and UTC.
+	At       string `json:"at,omitempty"`
+	TimeZone string `json:"timeZone,omitempty"`
+	// KeepDeleted is how long the copies of a purged medium stay after its removal, or 0 for no limit.
+	KeepDeleted time.Duration `json:"keepDeleted,omitempty"`
+}
+
+func (o RuleOptions) equal(other RuleOptions) bool {
+	return slices.Equal(o.Exclude, other.Exclude) && o.At == other.At && o.TimeZone == other.TimeZone && o.KeepDeleted == other.KeepDeleted
+}
+
 // RuleState is what a cluster records while it follows a rule.
 type RuleState struct {
-	// Since is when the rule was added or last resumed.
+	// Since is when the rule was added, or last paused or resumed.
 	Since time.Time `json:"since,omitzero"`
 	// Last is when the rule last began to copy its media. If it is zero, the rule is due.
 	Last time.Time `json:"last,omitzero"`
@@ -51,11 +68,19 @@ func (r RemoteRule) Covers(name string) bool { return r.match(name) >= 0 }
 
 // match returns the length of the rule's longest path that covers a name, or -1.
 func (r RemoteRule) match(name string) int {
-	if len(r.Paths) == 0 {
-		return 0
+	longest := 0
+	if len(r.Paths) > 0 {
+		longest = longestMatch(r.Paths, name)
 	}
+	if longestMatch(r.Exclude, name) >= longest {
+		return -1
+	}
+	return longest
+}
+
+func longestMatch(paths []string, name string) int {
 	longest := -1
-	for _, path := range r.Paths {
+	for _, path := range paths {
 		if rest, found := strings.CutPrefix(name, path); found && (rest == "" || rest[0] == '/') {
 			longest = max(longest, len(path))
 		}
@@ -63,8 +88,24 @@ func (r RemoteRule) match(name string) int {
 	return longest
 }
 
-func (r RemoteRule) validate() error {
+// SameSettings reports whether two rules copy and keep the same.
+func (r RemoteRule) SameSettings(other RemoteRule) bool {
+	return r.Remote == other.Remote && r.Keep == other.Keep && slices.Equal(r.Paths, other.Paths) && r.equal(other.RuleOptions)
+}
+
+// CheckRule returns why the cluster cannot have a rule. It does not parse the schedule.
+func (st *State) CheckRule(r RemoteRule) error {
+	if !r.equal(RuleOptions{}) {
+		const what = "a rule with a time, exclusions or a limit for deleted media"
+		if err := st.RequireLevel(LevelRuleOptions, what, atoll.ErrVersion); err != nil {
+			return err
+		}
+	}
 	switch {
+	case r.KeepDeleted < 0:
+		return fmt.Errorf("want a positive time to keep the copies of deleted media: %w", atoll.ErrInvalid)
+	case len(r.Exclude) > MaxRulePaths:
+		return fmt.Errorf("a rule can exclude %d names; name a directory instead: %w", MaxRulePaths, atoll.ErrTooLarge)
 	case !remoteName.MatchString(r.Name):
 		return fmt.Errorf(`want a name of 1 to 63 letters, digits, ".", "_" and "-", beginning with a letter or digit: %w`, atoll.ErrInvalid)
 	case len(r.Paths) > MaxRulePaths:
@@ -72,7 +113,7 @@ func (r RemoteRule) validate() error {
 	case r.Keep == "" || len(r.Keep) > maxScheduleLen:
 		return fmt.Errorf("want a schedule of 1 to %d bytes: %w", maxScheduleLen, atoll.ErrInvalid)
 	}
-	for _, path := range r.Paths {
+	for _, path := range slices.Concat(r.Paths, r.Exclude) {
 		if err := ValidateName(path); err != nil {
 			return err
 		}
@@ -84,7 +125,7 @@ func (r RemoteRule) validate() error {
 // ErrNotExist if the remote is gone, and ErrVersion below LevelRules.
 func (c *Catalog) AddRemoteRule(ctx context.Context, r RemoteRule) (RemoteRule, error) {
 	r.State = RuleState{Since: now()}
-	err := r.validate()
+	err := c.State().CheckRule(r)
 	switch st := c.State(); {
 	case err != nil:
 	case st.Cluster.Level < LevelRules:
@@ -120,7 +161,7 @@ func (c *Catalog) UpdateRemoteRule(ctx context.Context, name string, change func
 		if err := change(r); err != nil {
 			return false, err
 		}
-		return !slices.Equal(before, encode("", r)), r.validate()
+		return !slices.Equal(before, encode("", r)), c.State().CheckRule(*r)
 	})
 	if err != nil {
 		return RemoteRule{}, fmt.Errorf("rule %.80q: %w", name, err)

@@ -21,7 +21,7 @@ import (
 
 // nodeVerbs are the commands that change nodes.
 func (a *App) nodeVerbs() []*cobra.Command {
-	var wait, thenRemove bool
+	var wait, thenRemove, yes bool
 	var class string
 	drain := &cobra.Command{
 		Use:   "drain ID",
@@ -44,7 +44,8 @@ few or lack free space.`,
 		Long: `Replace node ID, which may be down, with the empty disk in DIRECTORY on the
 server that you are connected to. The command adds the disk as a node and drains
 the old node onto it, wherever failure domains allow. The cluster then removes
-the old node, even if the command has ended.
+the old node, even if the command has ended. If the old node is on another host,
+or no new disk seems to be mounted, the command warns, and asks at a terminal.
 
 Given the number of an existing node instead, it only drains the old node onto
 that one, and leaves the removal to you. If that node was drained, it becomes
@@ -58,6 +59,10 @@ active again.`,
 				}
 				return a.drainNode(cmd, args[0], args[1], wait, false)
 			}
+			proceed, err := a.reviewReplacement(cmd, args[0], args[1], yes)
+			if err != nil || !proceed {
+				return err
+			}
 			heir, err := a.addReplacement(cmd, args[0], args[1], class)
 			if err != nil {
 				return err
@@ -66,6 +71,7 @@ active again.`,
 		},
 	}
 	replace.Flags().BoolVar(&wait, "wait", false, "wait until the old node is drained")
+	replace.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask after a warning")
 	replace.Flags().StringVar(&class, "class", "", "disk class of the new disk (default: the one set for the old node, or as detected)")
 	undrain := &cobra.Command{
 		Use:   "undrain ID",
@@ -138,6 +144,36 @@ func (a *App) setNode(cmd *cobra.Command, id, state, heir string, remove bool) (
 		return err
 	})
 	return n, err
+}
+
+// reviewReplacement prints the server's warnings about a replacement, and reports whether to go on.
+func (a *App) reviewReplacement(cmd *cobra.Command, old, dir string, yes bool) (bool, error) {
+	id, err := nodeID(old)
+	if err != nil {
+		return false, err
+	}
+	path, err := filepath.Abs(dir)
+	if err != nil {
+		return false, fmt.Errorf("directory %q: %v: %w", dir, err, atoll.ErrInvalid)
+	}
+	var r *atollv1.ListReplacementWarningsResponse
+	err = a.Call(cmd, func(ctx context.Context, c *api.Client) (err error) {
+		r, err = c.Cluster.ListReplacementWarnings(ctx, &atollv1.ListReplacementWarningsRequest{Id: id, Path: path})
+		return err
+	})
+	if errors.Is(err, atoll.ErrUnsupported) || errors.Is(err, atoll.ErrNotExist) { // The server is older, or addReplacement refuses.
+		return true, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	for _, warning := range r.Warnings {
+		fmt.Fprintf(a.Err, "warning: %s\n", client.Printable(warning))
+	}
+	if len(r.Warnings) == 0 || yes || !a.interactive() {
+		return true, nil
+	}
+	return a.confirm("replace node %d anyway?", id)
 }
 
 // addReplacement adds the disk that is to replace a node, unless an earlier attempt has, and returns its node.

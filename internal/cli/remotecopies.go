@@ -71,6 +71,7 @@ Retention never deletes these copies; "atoll remote forget" does.`,
 func (a *App) remoteSchedule() *cobra.Command {
 	var keep string
 	var off bool
+	var flags retentionFlags
 	cmd := &cobra.Command{
 		Use:   "schedule REMOTE NAME...",
 		Short: "Copy the versions that media's schedules make",
@@ -78,7 +79,8 @@ func (a *App) remoteSchedule() *cobra.Command {
 beginning with the newest one. --keep says how many copies stay there, written
 like a schedule: "daily=30,monthly=12" keeps the last copy of each of 30 days
 and 12 months. The default is the medium's schedule as it is now. The space of
-the other copies is freed.
+the other copies is freed. If a change deletes copies, the command lists them,
+and asks at a terminal.
 
 Media whose schedules have the same interval are copied as of one instant. The
 setting stays with a medium, not with its name; "atoll remote rule" also covers
@@ -91,14 +93,17 @@ media that come later.`,
 		Annotations:       map[string]string{listedKind: kindAny.listed()},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				names, change := volumeNames(args[1:]), &atollv1.ListExpiringCopiesRequest{}
+				for _, name := range names {
+					change.Schedules = append(change.Schedules, &atollv1.SetRemoteScheduleRequest{Remote: args[0], Name: name, Keep: keep, Off: off})
+				}
+				change.Schedules[len(names)-1].Together = names
+				proceed, failure := a.reviewRetention(ctx, c, change, flags, false)
+				if failure != nil || !proceed {
+					return failure
+				}
 				out := &atollv1.ListRemotesResponse{}
-				var failure error
-				names := volumeNames(args[1:])
-				for i, name := range names {
-					q := &atollv1.SetRemoteScheduleRequest{Remote: args[0], Name: name, Keep: keep, Off: off}
-					if i == len(names)-1 {
-						q.Together = names
-					}
+				for _, q := range change.Schedules {
 					ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 					r, err := c.Remotes.SetRemoteSchedule(ctx, q)
 					cancel()
@@ -124,6 +129,7 @@ media that come later.`,
 	}
 	cmd.Flags().StringVar(&keep, "keep", "", "which copies stay in the store, such as daily=30,monthly=12")
 	cmd.Flags().BoolVar(&off, "off", false, "stop copying; the copies stay")
+	flags.add(cmd)
 	cmd.MarkFlagsMutuallyExclusive("keep", "off")
 	return cmd
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -44,16 +45,21 @@ func (a *App) completeRule(_ *cobra.Command, args []string, prefix string) ([]st
 
 func (a *App) ruleSet() *cobra.Command {
 	q := &atollv1.SetRemoteRuleRequest{}
+	var flags retentionFlags
+	var keepDeleted string
 	cmd := &cobra.Command{
 		Use:   "set RULE REMOTE (NAME... | --all) --keep SCHEDULE",
 		Short: "Add or change a rule",
-		Long: `Add a rule, or replace the names and the schedule of one. Each NAME is a medium
-or a directory. --keep is both the schedule and the retention:
-"hourly=24,daily=30" copies now and then every hour, and keeps the last copy of
-each of 24 hours and 30 days. If several rules for a remote cover a medium, the
-one with the longest matching NAME copies it.`,
+		Long: `Add a rule, or replace all settings of one. Each NAME is a medium or a
+directory. --keep is both the schedule and the retention: "hourly=24,daily=30"
+copies now and then every hour, and keeps the last copy of each of 24 hours and
+30 days. If several rules for a remote cover a medium, the one with the longest
+matching NAME copies it.
+
+If the change deletes copies, the command lists them, and asks at a terminal.`,
 		Example: `  atoll remote rule set nightly vault --all --keep daily=30,monthly=12
-  atoll remote rule set pg vault pg/data pg/wal --keep hourly=24,daily=30`,
+  atoll remote rule set pg vault pg/data pg/wal --keep hourly=24,daily=30
+  atoll remote rule set vms vault vm --exclude vm/tmp --keep daily=7 --at 02:30`,
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case len(args) < 2 || q.All == (len(args) > 2):
@@ -72,26 +78,62 @@ one with the longest matching NAME copies it.`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			q.Name, q.Remote = args[0], args[1]
-			for _, name := range volumeNames(args[2:]) {
-				q.Paths = append(q.Paths, strings.TrimSuffix(name, "/"))
-			}
-			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				r, err := c.Remotes.SetRemoteRule(ctx, q)
-				if err != nil {
-					return err
+			q.Paths, q.Exclude = rulePaths(args[2:]), rulePaths(q.Exclude)
+			if cmd.Flags().Changed("keep-deleted") {
+				d, err := atoll.ParseDuration(keepDeleted)
+				if err != nil || d <= 0 {
+					return client.Usagef("--keep-deleted %q: want a positive time, such as 30d", keepDeleted)
 				}
-				return a.Show(r, func() {
-					a.printRule(r.Rule)
-					for _, note := range r.Notes {
-						a.Wrapped("  - ", note)
-					}
-				})
-			})
+				q.KeepDeleted = durationpb.New(d)
+			}
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.setRule(ctx, c, q, flags) })
 		},
 	}
 	cmd.Flags().BoolVar(&q.All, "all", false, "cover every medium of the cluster")
 	cmd.Flags().StringVar(&q.Keep, "keep", "", "when to copy and what to keep, such as daily=30")
+	cmd.Flags().StringArrayVar(&q.Exclude, "exclude", nil, "leave out this medium or directory; repeatable")
+	cmd.Flags().StringVar(&q.At, "at", "", "time of daily and rarer copies, as HH:MM (default 00:00)")
+	cmd.Flags().StringVar(&q.TimeZone, "time-zone", "", "zone of that time, such as Europe/Berlin (default UTC)")
+	cmd.Flags().StringVar(&keepDeleted, "keep-deleted", "", "delete a deleted medium's copies after this time, such as 90d (default: never)")
+	flags.add(cmd)
 	return cmd
+}
+
+func rulePaths(names []string) (paths []string) {
+	for _, name := range volumeNames(names) {
+		paths = append(paths, strings.TrimSuffix(name, "/"))
+	}
+	return paths
+}
+
+func (a *App) setRule(ctx context.Context, c *api.Client, q *atollv1.SetRemoteRuleRequest, flags retentionFlags) error {
+	hasOptions := len(q.Exclude) > 0 || q.At != "" || q.TimeZone != "" || q.KeepDeleted != nil // An older server would ignore them.
+	proceed, err := a.reviewRetention(ctx, c, &atollv1.ListExpiringCopiesRequest{Rule: q}, flags, hasOptions)
+	if err != nil || !proceed {
+		return err
+	}
+	r, err := c.Remotes.SetRemoteRule(ctx, q)
+	if err != nil {
+		return err
+	}
+	return a.Show(r, func() {
+		a.printRule(r.Rule)
+		for _, note := range r.Notes {
+			a.Wrapped("  - ", note)
+		}
+	})
+}
+
+// ruleKeep describes a rule's schedule and retention.
+func ruleKeep(r *atollv1.RemoteRule) string {
+	text := r.Keep
+	if r.At != "" || r.TimeZone != "" {
+		text += fmt.Sprintf(" at %s %s", cmp.Or(r.At, "00:00"), cmp.Or(r.TimeZone, "UTC"))
+	}
+	if r.KeepDeleted != nil {
+		text += ", deleted media " + atoll.FormatDuration(r.KeepDeleted.AsDuration())
+	}
+	return text
 }
 
 func (a *App) printRule(r *atollv1.RemoteRule) {
@@ -100,7 +142,7 @@ func (a *App) printRule(r *atollv1.RemoteRule) {
 		return
 	}
 	fmt.Fprintf(a.Out, "%s: copies %s to %s every %s, keeping %s\n",
-		r.Name, plural(int(r.Media), "medium", "media"), r.Remote, atoll.FormatDuration(r.Interval.AsDuration()), r.Keep)
+		r.Name, plural(int(r.Media), "medium", "media"), r.Remote, atoll.FormatDuration(r.Interval.AsDuration()), ruleKeep(r))
 }
 
 func (a *App) ruleUpdate(verb, short string, q *atollv1.UpdateRemoteRuleRequest) *cobra.Command {
@@ -177,7 +219,11 @@ func (a *App) printRules(rules []*atollv1.RemoteRule) {
 		if r.Paused {
 			state = "paused"
 		}
-		rows = append(rows, []string{r.Name, r.Remote, state, fmt.Sprint(r.Media), r.Keep, cmp.Or(strings.Join(r.Paths, " "), "(all)")})
+		covers := cmp.Or(strings.Join(r.Paths, " "), "(all)")
+		if len(r.Exclude) > 0 {
+			covers += " except " + strings.Join(r.Exclude, " ")
+		}
+		rows = append(rows, []string{r.Name, r.Remote, state, fmt.Sprint(r.Media), ruleKeep(r), covers})
 	}
 	a.Table([]string{"RULE", "REMOTE", "STATE", ">MEDIA", "KEEP", "COVERS"}, rows)
 	for _, r := range rules {

@@ -23,7 +23,8 @@ import (
 //	              neither written nor believed
 //	directories   [{path, owner}], each before those inside it
 //	rules         [{name, store, paths, keep}]: store is the address of the rule's store, unless that is
-//	              the one with the description; a rule without paths covers all media
+//	              the one with the description; a rule without paths covers all media. It may have
+//	              exclude (more paths), at (HH:MM), timeZone (an IANA name) and keepDeleted (nanoseconds)
 //	accessKeys    [{id, secret, user, readOnly, bucket, bucketOwner, prefix, created, expires}]; in a
 //	              plaintext store they are neither written nor believed
 //	settings      the values of "atoll config set", by name
@@ -105,6 +106,7 @@ type SavedRule struct {
 	Store string   `json:"store,omitempty"`
 	Paths []string `json:"paths,omitempty"`
 	Keep  string   `json:"keep"`
+	catalog.RuleOptions
 }
 
 // dropLogins removes what a plaintext store must not carry. Its readers could use keys and guess passwords, and

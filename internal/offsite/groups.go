@@ -108,7 +108,13 @@ func keptGroups(rules []settings.Rule, groups []*group) map[string]bool {
 
 // policy is the retention of a medium. It applies to the copies of one rule, or for "" to those of
 // the medium's own schedule, so a medium that changes its rule loses no history.
-type policy struct{ rule, keep string }
+type policy struct{ rule, keep, at, zone string }
+
+func policyOf(r catalog.RemoteRule) policy { return policy{r.Name, r.Keep, r.At, r.TimeZone} }
+
+func (p policy) periods() ([]settings.Rule, error) {
+	return settings.ParseScheduleAt(p.keep, p.at, p.zone)
+}
 
 // policiesOf returns the retention of this cluster's media at a remote, by their sources.
 func policiesOf(st *catalog.State, remote string) map[string]policy {
@@ -120,7 +126,7 @@ func policiesOf(st *catalog.State, remote string) map[string]policy {
 		case c.Scheduled:
 			policies[source] = policy{keep: c.Keep}
 		case ruled && !rule.Paused && rule.Remote == remote:
-			policies[source] = policy{rule.Name, rule.Keep}
+			policies[source] = policyOf(rule)
 		}
 	}
 	return policies
@@ -131,19 +137,22 @@ func policiesOf(st *catalog.State, remote string) map[string]policy {
 func (l Listing) expiredUnder(policies map[string]policy) (out []Copy, err error) {
 	type retention struct {
 		series
-		keep string
+		policy
 	}
 	groups, kept := groupsOf(l.media), map[retention]map[string]bool{}
-	newest := l.newestGroups(policies)
+	newest, periods := l.newestGroups(policies), map[policy][]settings.Rule{}
 	for _, h := range l.media {
 		p := policies[h.source]
-		rules, err := settings.ParseSchedule(p.keep)
+		if periods[p] == nil {
+			periods[p], err = p.periods()
+		}
 		if err != nil {
 			return nil, err
 		}
+		rules := periods[p]
 		var old []Copy
 		for _, c := range expired(rules, filter(h.copies, func(c Copy) bool { return c.Meta.Rule == p.rule })) {
-			key := retention{c.series(), p.keep}
+			key := retention{c.series(), p}
 			if kept[key] == nil {
 				kept[key] = keptGroups(rules, groups[key.series])
 			}

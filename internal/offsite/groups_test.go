@@ -126,20 +126,20 @@ func TestRetentionKeepsGroups(t *testing.T) {
 		policy
 		want string
 	}{
-		{"complete", "1:ab 2:ab", policy{"r", "hourly=1"}, "a@1 b@1"},
-		{"interrupted", "1:ab 2:a-", policy{"r", "hourly=1"}, ""},
-		{"damaged", "1:ab 2:aB", policy{"r", "hourly=1"}, ""},
-		{"a medium keeps failing", "1:ab 2:a- 3:a- 4:a-", policy{"r", "hourly=1"}, "a@2"},
-		{"no group is complete", "1:ab- 2:a-- 3:a--", policy{"r", "hourly=1"}, ""},
-		{"a medium has left", "1:ac- 2:a-- 3:a--", policy{"r", "hourly=1"}, "a@1"},
-		{"a day ended badly", "21:ab 22:ab 23:a- 25:ab", policy{"r", "hourly=1,daily=2"}, "a@1 b@1"},
-		{"that, and damaged", "21:aB 22:aB 23:a- 25:ab", policy{"r", "hourly=1,daily=2"}, "a@1 b@1"},
-		{"an extra run", "0:ab 24:ab 33:abc", policy{"r", "daily=30"}, ""},
-		{"extra runs replace each other", "0:ab 9:ab 10:ab", policy{"r", "daily=1"}, "a@2 b@2"},
-		{"and expire with their period", "0:ab 9:ab 24:ab 33:ab 48:ab", policy{"r", "daily=2"}, "a@1 a@2 b@1 b@2"},
-		{"a retry stays whole", "0:a- 1:ab 9:ab 10:ab", policy{"r", "daily=1"}, "a@3 b@3"},
-		{"the oldest stays while periods are free", "0:ab 24:ab 48:ab", policy{"r", "daily=1,monthly=2"}, "a@2 b@2"},
-		{"copies of another rule", "1:ab 2:ab", policy{"new", "hourly=1"}, ""},
+		{"complete", "1:ab 2:ab", policy{rule: "r", keep: "hourly=1"}, "a@1 b@1"},
+		{"interrupted", "1:ab 2:a-", policy{rule: "r", keep: "hourly=1"}, ""},
+		{"damaged", "1:ab 2:aB", policy{rule: "r", keep: "hourly=1"}, ""},
+		{"a medium keeps failing", "1:ab 2:a- 3:a- 4:a-", policy{rule: "r", keep: "hourly=1"}, "a@2"},
+		{"no group is complete", "1:ab- 2:a-- 3:a--", policy{rule: "r", keep: "hourly=1"}, ""},
+		{"a medium has left", "1:ac- 2:a-- 3:a--", policy{rule: "r", keep: "hourly=1"}, "a@1"},
+		{"a day ended badly", "21:ab 22:ab 23:a- 25:ab", policy{rule: "r", keep: "hourly=1,daily=2"}, "a@1 b@1"},
+		{"that, and damaged", "21:aB 22:aB 23:a- 25:ab", policy{rule: "r", keep: "hourly=1,daily=2"}, "a@1 b@1"},
+		{"an extra run", "0:ab 24:ab 33:abc", policy{rule: "r", keep: "daily=30"}, ""},
+		{"extra runs replace each other", "0:ab 9:ab 10:ab", policy{rule: "r", keep: "daily=1"}, "a@2 b@2"},
+		{"and expire with their period", "0:ab 9:ab 24:ab 33:ab 48:ab", policy{rule: "r", keep: "daily=2"}, "a@1 a@2 b@1 b@2"},
+		{"a retry stays whole", "0:a- 1:ab 9:ab 10:ab", policy{rule: "r", keep: "daily=1"}, "a@3 b@3"},
+		{"the oldest stays while periods are free", "0:ab 24:ab 48:ab", policy{rule: "r", keep: "daily=1,monthly=2"}, "a@2 b@2"},
+		{"copies of another rule", "1:ab 2:ab", policy{rule: "new", keep: "hourly=1"}, ""},
 	} {
 		old, err := storeOf(c.groups).expiredUnder(map[string]policy{"cluster/a": c.policy, "cluster/b": c.policy})
 		if err != nil || labels(old) != c.want {

@@ -135,7 +135,7 @@ func countLeftOut(ctx context.Context, cat *catalog.Catalog) (*LeftOut, error) {
 // savedRules returns all rules, as the store of a remote keeps them.
 func savedRules(st *catalog.State, remote string) (saved []SavedRule) {
 	for _, r := range append(st.RulesFor(""), schedulesAsRules(st)...) {
-		rule := SavedRule{Name: r.Name, Paths: r.Paths, Keep: r.Keep}
+		rule := SavedRule{Name: r.Name, Paths: r.Paths, Keep: r.Keep, RuleOptions: r.RuleOptions}
 		store, known := st.Remotes[r.Remote]
 		if r.Remote != remote {
 			rule.Store = store.Address

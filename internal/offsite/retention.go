@@ -25,6 +25,7 @@ type retentionPass struct {
 	mayRead bool
 
 	before  *catalog.State // before precedes the listing, which lacks the notes that were stored later.
+	deleted []string       // deleted has the labels of the copies that the pass has deleted.
 	failure error
 }
 
@@ -34,6 +35,7 @@ func (p *retentionPass) run(ctx context.Context) error {
 	if err := p.thinAll(ctx); err != nil {
 		p.fail(ctx, p.job.Medium, err)
 	}
+	p.deletions.add(p.job.Remote, p.deleted)
 	return p.failure
 }
 
@@ -83,6 +85,11 @@ func (p *retentionPass) expiredBySource(ctx context.Context, list Listing) (map[
 	if err != nil {
 		return nil, err
 	}
+	aged, err := list.agedOut(ctx, p.cat, p.cat.State().RulesFor(p.job.Remote), time.Now())
+	if err != nil {
+		return nil, err
+	}
+	old = append(old, without(aged, old)...)
 	for _, h := range unknown {
 		old = unaffectedBy(h, old)
 	}
@@ -128,7 +135,7 @@ func (p *retentionPass) thin(ctx context.Context, old []Copy, state catalog.Remo
 	for _, c := range old {
 		var leased bool
 		if leased, err = p.store.Leased(ctx, c.ID); err == nil && !leased && c.ID != state.Last.ID && !beingRead(p.cat.State(), c.ID) {
-			thinned, err = true, p.store.Forget(ctx, c.ID)
+			thinned, err = true, p.forget(ctx, c)
 		}
 		if err != nil {
 			break
@@ -142,6 +149,16 @@ func (p *retentionPass) thin(ctx context.Context, old []Copy, state catalog.Remo
 		p.recordDamage(ctx, p.store, old[0].Medium)
 	}
 	return cmp.Or(err, failed)
+}
+
+// forget deletes a copy, and logs and counts that.
+func (p *retentionPass) forget(ctx context.Context, c Copy) error {
+	if err := p.store.Forget(ctx, c.ID); err != nil {
+		return err
+	}
+	p.opts.Log.Info("expired copy deleted", "remote", p.job.Remote, "copy", c.Label(), "id", c.ID, "time", c.Time)
+	p.deleted = append(p.deleted, c.Label())
+	return nil
 }
 
 // fail shows an error in a medium's record, unless that already shows one.
@@ -174,6 +191,40 @@ func beingRead(st *catalog.State, id string) bool {
 	return false
 }
 
+// agedOut returns the scheduled copies of this cluster's media that are purged, and were removed longer ago than
+// the copy's rule keeps those.
+func (l Listing) agedOut(ctx context.Context, cat *catalog.Catalog, rules []catalog.RemoteRule, now time.Time) (aged []Copy, _ error) {
+	limits := map[string]time.Duration{}
+	for _, r := range rules {
+		if !r.Paused {
+			limits[r.Name] = r.KeepDeleted
+		}
+	}
+	for _, h := range l.media {
+		id, ours := h.idIn(cat.State().Cluster.ID.String())
+		if !ours || !h.Deleted || h.damaged || h.Time.IsZero() {
+			continue
+		}
+		old := filter(h.copies, func(c Copy) bool {
+			limit := limits[c.Meta.Rule]
+			return c.Meta.Scheduled && limit > 0 && now.Sub(h.Time) >= limit
+		})
+		if len(old) == 0 {
+			continue
+		}
+		rec, err := cat.Medium(ctx, id)
+		switch {
+		case errors.Is(err, atoll.ErrNotExist):
+		case err != nil:
+			return nil, err
+		case rec.State == catalog.MediumLive || rec.State == catalog.MediumTrashed:
+			continue
+		}
+		aged = append(aged, old...)
+	}
+	return aged, nil
+}
+
 // expired returns the scheduled copies of one medium, given the oldest first, that no rule keeps.
 // Damaged copies are kept for their periods too, since most of their data can still be read, but
 // they displace no intact one, and go only once a newer one is intact.
@@ -201,15 +252,32 @@ func keptByAny(rules []settings.Rule, copies []Copy) (kept []Copy) {
 	return kept
 }
 
-// withoutExtraRuns leaves out the copies that a remote's rule has made although no period had begun since the one before.
+// withoutExtraRuns leaves out the copies that were made although no period had begun since the one before.
 func withoutExtraRuns(rules []settings.Rule, copies []Copy) (due []Copy) {
 	for i, c := range copies {
-		beginsPeriod := func(r settings.Rule) bool { return !r.Period(c.Time).Equal(r.Period(copies[i-1].Time)) }
-		if i == 0 || c.Meta.Rule == "" || slices.ContainsFunc(rules, beginsPeriod) {
+		if i == 0 || wasDue(rules, c, copies[i-1]) {
 			due = append(due, c)
 		}
 	}
 	return due
+}
+
+// wasDue reports whether a period has begun between two copies. Without a remote's rule, the medium's own schedule
+// has made the version, so its periods count too, and so does the start of a schedule that has no part of the old one.
+func wasDue(rules []settings.Rule, c, previous Copy) bool {
+	beginsPeriod := func(r settings.Rule) bool { return !r.Period(c.Time).Equal(r.Period(previous.Time)) }
+	if slices.ContainsFunc(rules, beginsPeriod) {
+		return true
+	}
+	if c.Meta.Rule != "" {
+		return false
+	}
+	own, _ := settings.ParseSchedule(c.Meta.Schedule) // A bad schedule has no parts.
+	old, _ := settings.ParseSchedule(previous.Meta.Schedule)
+	continued := slices.ContainsFunc(own, func(r settings.Rule) bool {
+		return slices.ContainsFunc(old, func(o settings.Rule) bool { return o.Name == r.Name })
+	})
+	return !continued || slices.ContainsFunc(own, beginsPeriod)
 }
 
 // keptBy returns the last copy of each period, for as many periods with a copy as a rule says, so

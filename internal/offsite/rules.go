@@ -94,7 +94,7 @@ func dueRules(st *catalog.State, now time.Time) []catalog.RemoteRule {
 	}
 	joined, missed := rulesBehind(st)
 	return filter(st.RulesFor(""), func(rule catalog.RemoteRule) bool {
-		periods, err := settings.ParseSchedule(rule.Keep)
+		periods, err := policyOf(rule).periods()
 		if err != nil || rule.Paused || busy[rule.Name] {
 			return false
 		}
@@ -164,10 +164,19 @@ func (r *Runner) startGroup(ctx context.Context, rule catalog.RemoteRule) (failu
 	if err != nil {
 		return err
 	}
+	if size == 0 && rule.KeepDeleted > 0 { // No copy will follow, whose retention would delete those of deleted media.
+		_, err := r.cat.AddRemoteJob(ctx, catalog.RemoteJob{Kind: catalog.JobPrune, Remote: rule.Remote, Scheduled: true, Rule: rule.Name})
+		return err
+	}
+	begun := time.Now().UTC()
 	versions, errs := r.opts.Control.SnapshotAvailable(ctx, writable, "for remote "+rule.Remote, map[string]string{PropMadeFor: rule.Remote})
 	group := mediaset.CopyGroup(st.Cluster, rule.Name, size, versions)
 	if group.ID == "" {
 		failure = errors.New("its media could not take versions at one instant, and are copied separately; split the rule")
+	}
+	lag := begun.Sub(group.Time)
+	if lag > 0 && lag < maxClockSkew { // A primary's clock must not date the group in the period before.
+		group.Time = begun
 	}
 	st = r.cat.State()
 	for _, rec := range followers {

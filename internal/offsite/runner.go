@@ -70,6 +70,8 @@ type Runner struct {
 	slots  int   // slots is how many jobs run at a time.
 	memory int64 // memory is the budget of each job.
 
+	deletions deletionLog
+
 	// Only Run's goroutine uses these.
 	running   map[string]*job
 	throttles map[string]*qos.Throttle // The key is the remote's name.
@@ -117,6 +119,7 @@ func (r *Runner) Run(ctx context.Context) {
 	wg.Go(func() { r.lead(ctx) })
 	wg.Go(func() { r.followRules(ctx) })
 	wg.Go(func() { r.publish(ctx) })
+	wg.Go(func() { r.announceDeletions(ctx) })
 	ended := make(chan string)
 	for {
 		changed, st := r.cat.Changed(), r.cat.State()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -34,6 +35,16 @@ func testAddDisk(t *testing.T) {
 		if n, err := add(bad); !errors.Is(err, atoll.ErrInvalid) {
 			t.Errorf("%q: %v %v", bad, n, err)
 		}
+	}
+	elsewhere := s.cat.State().Nodes[1]
+	elsewhere.Host = "other"
+	warnings := s.disks.ReplacementWarnings(elsewhere, disk)
+	if len(warnings) != 2 || !strings.Contains(warnings[0], "host other") || !strings.Contains(warnings[1], "may not be mounted") {
+		t.Errorf("a directory beside a node, for another host's node: %q", warnings)
+	}
+	r, err := s.control.ListReplacementWarnings(t.Context(), &atollv1.ListReplacementWarningsRequest{Id: 1, Path: "/proc"})
+	if err != nil || len(r.Warnings) != 0 {
+		t.Errorf("a file system of its own, on the right host: %v, %v", r, err)
 	}
 	n, err := add(disk + "/../" + filepath.Base(disk))
 	if err != nil || n.Id != 4 || n.Path != disk {

@@ -1,10 +1,15 @@
 package server
 
 import (
+	"slices"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -38,5 +43,58 @@ func testRemoteSchedulesShareAnInstant(t *testing.T) {
 		list, _ := b.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
 		c := list.GetCopies()
 		return len(c) == 2 && c[0].Group != "" && c[0].Group == c[1].Group
+	})
+}
+
+// A rule leaves out what it excludes, and deletes the copies of a purged medium as its preview says, also once it
+// has no media left.
+func TestRuleOptions(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testRuleOptions)
+}
+
+func testRuleOptions(t *testing.T) {
+	s := start(t, testConfig(t, testDir(t)), Options{})
+	defer mustStop(t, s)
+	b, ctx, must := s.control, t.Context(), clienttest.Succeeds(t)
+	must(b.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
+	create(t, s, "vm/disk", "")
+	create(t, s, "vm/tmp/swap", "")
+	rule := &atollv1.SetRemoteRuleRequest{Name: "vms", Remote: "vault", Paths: []string{"vm"}, Keep: "yearly=2", At: "02:30", TimeZone: "Europe/Berlin"}
+	rule.Exclude = []string{"tmp"}
+	want(t, errorOf(b.SetRemoteRule(ctx, rule)), atoll.ErrInvalid)
+	rule.Exclude = []string{"vm/tmp"}
+	must(b.SetRemoteRule(ctx, rule))
+	copies := func() []*atollv1.Copy {
+		list, err := b.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
+		must(nil, err)
+		return list.Copies
+	}
+	eventually(t, "the first run", func() bool { return len(copies()) > 0 && len(s.cat.State().RemoteJobs) == 0 })
+	if c := copies(); len(c) != 1 || c[0].Name != "vm/disk" {
+		t.Fatalf("copies: %v", c)
+	}
+
+	must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "vm/disk", Now: true}))
+	rule.KeepDeleted = durationpb.New(time.Second)
+	eventually(t, "the preview lists the copy", func() bool {
+		list, err := b.ListExpiringCopies(ctx, &atollv1.ListExpiringCopiesRequest{Rule: rule})
+		must(nil, err)
+		return len(list.Copies) == 1
+	})
+	must(b.SetRemoteRule(ctx, rule))
+	eventually(t, "an event names the deleted copy", func() bool {
+		events, _, _ := s.cat.Events(ctx, "")
+		return slices.ContainsFunc(events, func(e catalog.Event) bool { return e.Text == "retention deleted the copy vm/disk@1" })
+	})
+	if c := copies(); len(c) != 0 {
+		t.Errorf("copies: %v", c)
+	}
+
+	must(b.UpdateRemoteRule(ctx, &atollv1.UpdateRemoteRuleRequest{Name: "vms", Paused: new(true)}))
+	eventually(t, "status has the paused rule", func() bool {
+		status, _ := b.Status(ctx)
+		return slices.ContainsFunc(status.GetProblems(), func(p *atollv1.Problem) bool { return p.Code == "copy-paused" })
 	})
 }

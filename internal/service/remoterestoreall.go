@@ -205,10 +205,10 @@ func (r *clusterRestore) restoreDirectory(ctx context.Context, d offsite.Directo
 // restoreRule adds a rule, paused. It never adds a remote: which addresses the servers contact,
 // and with which credentials, is not for a store to say.
 func (r *clusterRestore) restoreRule(ctx context.Context, saved offsite.SavedRule) error {
-	if _, err := settings.ParseSchedule(saved.Keep); err != nil {
+	if _, err := settings.ParseScheduleAt(saved.Keep, saved.At, saved.TimeZone); err != nil {
 		return fmt.Errorf("rule %.80q: %w", saved.Name, err)
 	}
-	rule := catalog.RemoteRule{Name: saved.Name, Remote: r.remote, Paths: saved.Paths, Keep: saved.Keep, Paused: true}
+	rule := catalog.RemoteRule{Name: saved.Name, Remote: r.remote, Paths: saved.Paths, Keep: saved.Keep, RuleOptions: saved.RuleOptions, Paused: true}
 	if saved.Store != "" {
 		if rule.Remote = storeAt(r.b.cat.State(), saved.Store); rule.Remote == "" {
 			r.note("passed over: rule %.80q: add a remote for %.200q, and repeat the restore", saved.Name, saved.Store)
@@ -223,8 +223,7 @@ func (r *clusterRestore) restoreRule(ctx context.Context, saved offsite.SavedRul
 		return err
 	}
 	have, err := r.b.cat.RemoteRule(ctx, rule.Name)
-	same := have.Remote == rule.Remote && have.Keep == rule.Keep && slices.Equal(have.Paths, rule.Paths)
-	if err == nil && !same {
+	if err == nil && !have.SameSettings(rule) {
 		r.note("rule %q is left as it is, and differs from the stored one", rule.Name)
 	}
 	return err

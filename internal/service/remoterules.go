@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,31 +25,61 @@ const (
 	maxUnprotectedListed   = 10000
 )
 
-// SetRemoteRule implements api.Remotes.
-func (b *Backend) SetRemoteRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
+// checkRule returns the rule that a request asks for, or why it cannot be set.
+func (b *Backend) checkRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (catalog.RemoteRule, error) {
 	if q.All == (len(q.Paths) > 0) {
-		return nil, fmt.Errorf("rule %.80q: want either paths or all: %w", q.Name, atoll.ErrInvalid)
+		return catalog.RemoteRule{}, fmt.Errorf("rule %.80q: want either paths or all: %w", q.Name, atoll.ErrInvalid)
 	}
 	keep, err := settings.NormalizeSchedule(q.Keep)
+	if err == nil {
+		_, err = settings.ParseScheduleAt(keep, q.At, q.TimeZone)
+	}
+	if err == nil {
+		err = b.checkWritable(ctx, q.Remote)
+	}
+	if err != nil {
+		return catalog.RemoteRule{}, err
+	}
+	rule := catalog.RemoteRule{Name: q.Name, Remote: q.Remote, Paths: slices.Compact(slices.Sorted(slices.Values(q.Paths))), Keep: keep}
+	rule.Exclude = slices.Compact(slices.Sorted(slices.Values(q.Exclude)))
+	rule.At, rule.TimeZone, rule.KeepDeleted = q.At, q.TimeZone, q.KeepDeleted.AsDuration()
+	st := b.cat.State()
+	if err := st.CheckRule(rule); err != nil {
+		return rule, fmt.Errorf("rule %.80q: %w", rule.Name, err)
+	}
+	return rule, cmp.Or(checkExclusions(rule), checkDistinct(st, rule))
+}
+
+// checkExclusions refuses an exclusion that has no effect, or that cancels a path.
+func checkExclusions(rule catalog.RemoteRule) error {
+	whole := catalog.RemoteRule{Paths: rule.Paths}
+	for _, path := range rule.Exclude {
+		if !whole.Covers(path) || slices.Contains(rule.Paths, path) {
+			return fmt.Errorf("rule %.80q cannot exclude %q: want a full name inside one of its directories: %w", rule.Name, path, atoll.ErrInvalid)
+		}
+	}
+	return nil
+}
+
+func errOtherRemote(rule catalog.RemoteRule) error {
+	return api.WithHint(fmt.Errorf("it %w for remote %q", atoll.ErrExist, rule.Remote), "choose another name")
+}
+
+// SetRemoteRule implements api.Remotes.
+func (b *Backend) SetRemoteRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
+	want, err := b.checkRule(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	if err := b.checkWritable(ctx, q.Remote); err != nil {
-		return nil, err
-	}
 	before := b.cat.State()
-	want := catalog.RemoteRule{Name: q.Name, Remote: q.Remote, Paths: slices.Compact(slices.Sorted(slices.Values(q.Paths))), Keep: keep}
-	if err := checkDistinct(before, want); err != nil {
-		return nil, err
-	}
 	rule, err := b.cat.AddRemoteRule(ctx, want)
 	if errors.Is(err, atoll.ErrExist) {
 		rule, err = b.cat.UpdateRemoteRule(ctx, q.Name, func(r *catalog.RemoteRule) error {
 			if r.Remote != want.Remote {
-				return api.WithHint(fmt.Errorf("it %w for remote %q", atoll.ErrExist, r.Remote), "choose another name")
+				return errOtherRemote(*r)
 			}
-			if r.Keep != want.Keep || !slices.Equal(r.Paths, want.Paths) {
-				r.Paths, r.Keep, r.State.Last = want.Paths, want.Keep, time.Time{}
+			if !r.SameSettings(want) {
+				r.Paths, r.Keep, r.RuleOptions, r.State.Last = want.Paths, want.Keep, want.RuleOptions, time.Time{}
 			}
 			return nil
 		})
@@ -75,7 +106,7 @@ func checkDistinct(st *catalog.State, rule catalog.RemoteRule) error {
 
 // ruleNotes says what a user may not expect of a rule that was just set.
 func (b *Backend) ruleNotes(ctx context.Context, before *catalog.State, rule catalog.RemoteRule) (notes []string) {
-	for _, path := range rule.Paths {
+	for _, path := range slices.Concat(rule.Paths, rule.Exclude) {
 		if _, err := b.cat.Entry(ctx, path); errors.Is(err, atoll.ErrNotExist) {
 			notes = append(notes, fmt.Sprintf("nothing is called %q yet", path))
 		}
@@ -114,8 +145,9 @@ func (b *Backend) UpdateRemoteRule(ctx context.Context, q *atollv1.UpdateRemoteR
 	}
 	rule, err = b.cat.UpdateRemoteRule(ctx, q.Name, func(r *catalog.RemoteRule) error {
 		if q.Paused != nil && *q.Paused != r.Paused {
-			if r.Paused = *q.Paused; !r.Paused {
-				r.State = catalog.RuleState{Since: time.Now().UTC()}
+			r.Paused, r.State.Since = *q.Paused, time.Now().UTC()
+			if !r.Paused {
+				r.State = catalog.RuleState{Since: r.State.Since}
 			}
 		}
 		if q.Run && r.Paused {
@@ -191,6 +223,10 @@ func ruleMessage(st *catalog.State, r catalog.RemoteRule) *atollv1.RemoteRule {
 	periods, _ := settings.ParseSchedule(r.Keep) // The schedule was checked when it was set.
 	out := &atollv1.RemoteRule{
 		Name: r.Name, Remote: r.Remote, Paths: r.Paths, Keep: r.Keep, Paused: r.Paused, Interval: durationpb.New(settings.Interval(periods)), Error: r.State.Error,
+		Exclude: r.Exclude, At: r.At, TimeZone: r.TimeZone,
+	}
+	if r.KeepDeleted > 0 {
+		out.KeepDeleted = durationpb.New(r.KeepDeleted)
 	}
 	if !r.State.Last.IsZero() {
 		out.Last = timestamppb.New(r.State.Last)

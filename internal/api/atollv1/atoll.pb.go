@@ -2913,6 +2913,102 @@ func (x *AddDiskRequest) GetStandby() bool {
 	return false
 }
 
+type ListReplacementWarningsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`    // of the node to replace
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"` // absolute, on the server's machine
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListReplacementWarningsRequest) Reset() {
+	*x = ListReplacementWarningsRequest{}
+	mi := &file_atoll_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListReplacementWarningsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListReplacementWarningsRequest) ProtoMessage() {}
+
+func (x *ListReplacementWarningsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListReplacementWarningsRequest.ProtoReflect.Descriptor instead.
+func (*ListReplacementWarningsRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *ListReplacementWarningsRequest) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *ListReplacementWarningsRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+type ListReplacementWarningsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Warnings      []string               `protobuf:"bytes,1,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListReplacementWarningsResponse) Reset() {
+	*x = ListReplacementWarningsResponse{}
+	mi := &file_atoll_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListReplacementWarningsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListReplacementWarningsResponse) ProtoMessage() {}
+
+func (x *ListReplacementWarningsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListReplacementWarningsResponse.ProtoReflect.Descriptor instead.
+func (*ListReplacementWarningsResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *ListReplacementWarningsResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 type GetConfigRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2921,7 +3017,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2933,7 +3029,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2946,7 +3042,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{40}
+	return file_atoll_proto_rawDescGZIP(), []int{42}
 }
 
 type GetConfigResponse struct {
@@ -2958,7 +3054,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2970,7 +3066,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2983,7 +3079,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{41}
+	return file_atoll_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetConfigResponse) GetSettings() []*Setting {
@@ -3004,7 +3100,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3016,7 +3112,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3029,7 +3125,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{42}
+	return file_atoll_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Setting) GetKey() string {
@@ -3063,7 +3159,7 @@ type SetConfigRequest struct {
 
 func (x *SetConfigRequest) Reset() {
 	*x = SetConfigRequest{}
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3075,7 +3171,7 @@ func (x *SetConfigRequest) String() string {
 func (*SetConfigRequest) ProtoMessage() {}
 
 func (x *SetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3088,7 +3184,7 @@ func (x *SetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetConfigRequest.ProtoReflect.Descriptor instead.
 func (*SetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{43}
+	return file_atoll_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetConfigRequest) GetName() string {
@@ -3113,7 +3209,7 @@ type SetConfigResponse struct {
 
 func (x *SetConfigResponse) Reset() {
 	*x = SetConfigResponse{}
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3125,7 +3221,7 @@ func (x *SetConfigResponse) String() string {
 func (*SetConfigResponse) ProtoMessage() {}
 
 func (x *SetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3138,7 +3234,7 @@ func (x *SetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetConfigResponse.ProtoReflect.Descriptor instead.
 func (*SetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{44}
+	return file_atoll_proto_rawDescGZIP(), []int{46}
 }
 
 // Exactly one of size, rate and duration is set.
@@ -3154,7 +3250,7 @@ type ParseQuantityRequest struct {
 
 func (x *ParseQuantityRequest) Reset() {
 	*x = ParseQuantityRequest{}
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3166,7 +3262,7 @@ func (x *ParseQuantityRequest) String() string {
 func (*ParseQuantityRequest) ProtoMessage() {}
 
 func (x *ParseQuantityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3179,7 +3275,7 @@ func (x *ParseQuantityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParseQuantityRequest.ProtoReflect.Descriptor instead.
 func (*ParseQuantityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{45}
+	return file_atoll_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ParseQuantityRequest) GetSize() string {
@@ -3221,7 +3317,7 @@ type ParseQuantityResponse struct {
 
 func (x *ParseQuantityResponse) Reset() {
 	*x = ParseQuantityResponse{}
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3233,7 +3329,7 @@ func (x *ParseQuantityResponse) String() string {
 func (*ParseQuantityResponse) ProtoMessage() {}
 
 func (x *ParseQuantityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3246,7 +3342,7 @@ func (x *ParseQuantityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParseQuantityResponse.ProtoReflect.Descriptor instead.
 func (*ParseQuantityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{46}
+	return file_atoll_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ParseQuantityResponse) GetBytes() int64 {
@@ -3278,7 +3374,7 @@ type DiagnoseRequest struct {
 
 func (x *DiagnoseRequest) Reset() {
 	*x = DiagnoseRequest{}
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3290,7 +3386,7 @@ func (x *DiagnoseRequest) String() string {
 func (*DiagnoseRequest) ProtoMessage() {}
 
 func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3303,7 +3399,7 @@ func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseRequest.ProtoReflect.Descriptor instead.
 func (*DiagnoseRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{47}
+	return file_atoll_proto_rawDescGZIP(), []int{49}
 }
 
 type DiagnoseResponse struct {
@@ -3315,7 +3411,7 @@ type DiagnoseResponse struct {
 
 func (x *DiagnoseResponse) Reset() {
 	*x = DiagnoseResponse{}
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3327,7 +3423,7 @@ func (x *DiagnoseResponse) String() string {
 func (*DiagnoseResponse) ProtoMessage() {}
 
 func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3340,7 +3436,7 @@ func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseResponse.ProtoReflect.Descriptor instead.
 func (*DiagnoseResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{48}
+	return file_atoll_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DiagnoseResponse) GetFindings() []*Finding {
@@ -3362,7 +3458,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3374,7 +3470,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3387,7 +3483,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{49}
+	return file_atoll_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Finding) GetLevel() string {
@@ -3427,7 +3523,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3439,7 +3535,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3452,7 +3548,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{50}
+	return file_atoll_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CreateTokenRequest) GetTtl() *durationpb.Duration {
@@ -3472,7 +3568,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3484,7 +3580,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3497,7 +3593,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{51}
+	return file_atoll_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CreateTokenResponse) GetToken() string {
@@ -3528,7 +3624,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3540,7 +3636,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3553,7 +3649,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{52}
+	return file_atoll_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -3613,7 +3709,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3625,7 +3721,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3638,7 +3734,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{53}
+	return file_atoll_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -3698,7 +3794,7 @@ type ListControllersRequest struct {
 
 func (x *ListControllersRequest) Reset() {
 	*x = ListControllersRequest{}
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3710,7 +3806,7 @@ func (x *ListControllersRequest) String() string {
 func (*ListControllersRequest) ProtoMessage() {}
 
 func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3723,7 +3819,7 @@ func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersRequest.ProtoReflect.Descriptor instead.
 func (*ListControllersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{54}
+	return file_atoll_proto_rawDescGZIP(), []int{56}
 }
 
 type ListControllersResponse struct {
@@ -3735,7 +3831,7 @@ type ListControllersResponse struct {
 
 func (x *ListControllersResponse) Reset() {
 	*x = ListControllersResponse{}
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3747,7 +3843,7 @@ func (x *ListControllersResponse) String() string {
 func (*ListControllersResponse) ProtoMessage() {}
 
 func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3760,7 +3856,7 @@ func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersResponse.ProtoReflect.Descriptor instead.
 func (*ListControllersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{55}
+	return file_atoll_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListControllersResponse) GetControllers() []*Controller {
@@ -3785,7 +3881,7 @@ type Controller struct {
 
 func (x *Controller) Reset() {
 	*x = Controller{}
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3797,7 +3893,7 @@ func (x *Controller) String() string {
 func (*Controller) ProtoMessage() {}
 
 func (x *Controller) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3810,7 +3906,7 @@ func (x *Controller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Controller.ProtoReflect.Descriptor instead.
 func (*Controller) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{56}
+	return file_atoll_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Controller) GetId() string {
@@ -3872,7 +3968,7 @@ type AddControllerRequest struct {
 
 func (x *AddControllerRequest) Reset() {
 	*x = AddControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3884,7 +3980,7 @@ func (x *AddControllerRequest) String() string {
 func (*AddControllerRequest) ProtoMessage() {}
 
 func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3897,7 +3993,7 @@ func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddControllerRequest.ProtoReflect.Descriptor instead.
 func (*AddControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{57}
+	return file_atoll_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AddControllerRequest) GetServer() string {
@@ -3923,7 +4019,7 @@ type RemoveControllerRequest struct {
 
 func (x *RemoveControllerRequest) Reset() {
 	*x = RemoveControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3935,7 +4031,7 @@ func (x *RemoveControllerRequest) String() string {
 func (*RemoveControllerRequest) ProtoMessage() {}
 
 func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3948,7 +4044,7 @@ func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveControllerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{58}
+	return file_atoll_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RemoveControllerRequest) GetServer() string {
@@ -3968,7 +4064,7 @@ type TakeOfficeRequest struct {
 
 func (x *TakeOfficeRequest) Reset() {
 	*x = TakeOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3980,7 +4076,7 @@ func (x *TakeOfficeRequest) String() string {
 func (*TakeOfficeRequest) ProtoMessage() {}
 
 func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3993,7 +4089,7 @@ func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeRequest.ProtoReflect.Descriptor instead.
 func (*TakeOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{59}
+	return file_atoll_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *TakeOfficeRequest) GetCa() []byte {
@@ -4018,7 +4114,7 @@ type TakeOfficeResponse struct {
 
 func (x *TakeOfficeResponse) Reset() {
 	*x = TakeOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4030,7 +4126,7 @@ func (x *TakeOfficeResponse) String() string {
 func (*TakeOfficeResponse) ProtoMessage() {}
 
 func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4043,7 +4139,7 @@ func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeResponse.ProtoReflect.Descriptor instead.
 func (*TakeOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{60}
+	return file_atoll_proto_rawDescGZIP(), []int{62}
 }
 
 type LeaveOfficeRequest struct {
@@ -4054,7 +4150,7 @@ type LeaveOfficeRequest struct {
 
 func (x *LeaveOfficeRequest) Reset() {
 	*x = LeaveOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4066,7 +4162,7 @@ func (x *LeaveOfficeRequest) String() string {
 func (*LeaveOfficeRequest) ProtoMessage() {}
 
 func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4079,7 +4175,7 @@ func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeRequest.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{61}
+	return file_atoll_proto_rawDescGZIP(), []int{63}
 }
 
 type LeaveOfficeResponse struct {
@@ -4090,7 +4186,7 @@ type LeaveOfficeResponse struct {
 
 func (x *LeaveOfficeResponse) Reset() {
 	*x = LeaveOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4102,7 +4198,7 @@ func (x *LeaveOfficeResponse) String() string {
 func (*LeaveOfficeResponse) ProtoMessage() {}
 
 func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4115,7 +4211,7 @@ func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeResponse.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{62}
+	return file_atoll_proto_rawDescGZIP(), []int{64}
 }
 
 type RenewCertificateRequest struct {
@@ -4128,7 +4224,7 @@ type RenewCertificateRequest struct {
 
 func (x *RenewCertificateRequest) Reset() {
 	*x = RenewCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4140,7 +4236,7 @@ func (x *RenewCertificateRequest) String() string {
 func (*RenewCertificateRequest) ProtoMessage() {}
 
 func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4153,7 +4249,7 @@ func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RenewCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{63}
+	return file_atoll_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RenewCertificateRequest) GetCsr() []byte {
@@ -4180,7 +4276,7 @@ type RenewCertificateResponse struct {
 
 func (x *RenewCertificateResponse) Reset() {
 	*x = RenewCertificateResponse{}
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4192,7 +4288,7 @@ func (x *RenewCertificateResponse) String() string {
 func (*RenewCertificateResponse) ProtoMessage() {}
 
 func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4205,7 +4301,7 @@ func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateResponse.ProtoReflect.Descriptor instead.
 func (*RenewCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{64}
+	return file_atoll_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RenewCertificateResponse) GetCertificate() []byte {
@@ -4230,7 +4326,7 @@ type ListCertificatesRequest struct {
 
 func (x *ListCertificatesRequest) Reset() {
 	*x = ListCertificatesRequest{}
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4242,7 +4338,7 @@ func (x *ListCertificatesRequest) String() string {
 func (*ListCertificatesRequest) ProtoMessage() {}
 
 func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4255,7 +4351,7 @@ func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesRequest.ProtoReflect.Descriptor instead.
 func (*ListCertificatesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{65}
+	return file_atoll_proto_rawDescGZIP(), []int{67}
 }
 
 type ListCertificatesResponse struct {
@@ -4268,7 +4364,7 @@ type ListCertificatesResponse struct {
 
 func (x *ListCertificatesResponse) Reset() {
 	*x = ListCertificatesResponse{}
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4280,7 +4376,7 @@ func (x *ListCertificatesResponse) String() string {
 func (*ListCertificatesResponse) ProtoMessage() {}
 
 func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4293,7 +4389,7 @@ func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesResponse.ProtoReflect.Descriptor instead.
 func (*ListCertificatesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{66}
+	return file_atoll_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListCertificatesResponse) GetCertificates() []*Certificate {
@@ -4324,7 +4420,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4336,7 +4432,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4349,7 +4445,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{67}
+	return file_atoll_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Authority) GetHash() string {
@@ -4404,7 +4500,7 @@ type ReplaceAuthorityRequest struct {
 
 func (x *ReplaceAuthorityRequest) Reset() {
 	*x = ReplaceAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4416,7 +4512,7 @@ func (x *ReplaceAuthorityRequest) String() string {
 func (*ReplaceAuthorityRequest) ProtoMessage() {}
 
 func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4429,7 +4525,7 @@ func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{68}
+	return file_atoll_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ReplaceAuthorityRequest) GetAfter() *durationpb.Duration {
@@ -4455,7 +4551,7 @@ type ShareAuthorityRequest struct {
 
 func (x *ShareAuthorityRequest) Reset() {
 	*x = ShareAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4467,7 +4563,7 @@ func (x *ShareAuthorityRequest) String() string {
 func (*ShareAuthorityRequest) ProtoMessage() {}
 
 func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4480,7 +4576,7 @@ func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{69}
+	return file_atoll_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ShareAuthorityRequest) GetHash() string {
@@ -4500,7 +4596,7 @@ type ShareAuthorityResponse struct {
 
 func (x *ShareAuthorityResponse) Reset() {
 	*x = ShareAuthorityResponse{}
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4512,7 +4608,7 @@ func (x *ShareAuthorityResponse) String() string {
 func (*ShareAuthorityResponse) ProtoMessage() {}
 
 func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4525,7 +4621,7 @@ func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{70}
+	return file_atoll_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ShareAuthorityResponse) GetCa() []byte {
@@ -4556,7 +4652,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4568,7 +4664,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4581,7 +4677,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{71}
+	return file_atoll_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Certificate) GetServer() string {
@@ -4636,7 +4732,7 @@ type RevokeCertificateRequest struct {
 
 func (x *RevokeCertificateRequest) Reset() {
 	*x = RevokeCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4648,7 +4744,7 @@ func (x *RevokeCertificateRequest) String() string {
 func (*RevokeCertificateRequest) ProtoMessage() {}
 
 func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4661,7 +4757,7 @@ func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RevokeCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{72}
+	return file_atoll_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RevokeCertificateRequest) GetServer() string {
@@ -4686,7 +4782,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4698,7 +4794,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4711,7 +4807,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{73}
+	return file_atoll_proto_rawDescGZIP(), []int{75}
 }
 
 type ListTokensResponse struct {
@@ -4723,7 +4819,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4735,7 +4831,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4748,7 +4844,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListTokensResponse) GetTokens() []*Token {
@@ -4769,7 +4865,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4781,7 +4877,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4794,7 +4890,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Token) GetId() string {
@@ -4827,7 +4923,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4839,7 +4935,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4852,7 +4948,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -4870,7 +4966,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4882,7 +4978,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4895,7 +4991,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{79}
 }
 
 type BackupClusterRequest struct {
@@ -4906,7 +5002,7 @@ type BackupClusterRequest struct {
 
 func (x *BackupClusterRequest) Reset() {
 	*x = BackupClusterRequest{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4918,7 +5014,7 @@ func (x *BackupClusterRequest) String() string {
 func (*BackupClusterRequest) ProtoMessage() {}
 
 func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4931,7 +5027,7 @@ func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterRequest.ProtoReflect.Descriptor instead.
 func (*BackupClusterRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 type BackupClusterResponse struct {
@@ -4943,7 +5039,7 @@ type BackupClusterResponse struct {
 
 func (x *BackupClusterResponse) Reset() {
 	*x = BackupClusterResponse{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4955,7 +5051,7 @@ func (x *BackupClusterResponse) String() string {
 func (*BackupClusterResponse) ProtoMessage() {}
 
 func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4968,7 +5064,7 @@ func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterResponse.ProtoReflect.Descriptor instead.
 func (*BackupClusterResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *BackupClusterResponse) GetData() []byte {
@@ -4997,7 +5093,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5009,7 +5105,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5022,7 +5118,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Event) GetId() string {
@@ -5116,7 +5212,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5128,7 +5224,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5141,7 +5237,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListEventsRequest) GetSince() *timestamppb.Timestamp {
@@ -5194,7 +5290,7 @@ type GetLoadRequest struct {
 
 func (x *GetLoadRequest) Reset() {
 	*x = GetLoadRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5206,7 +5302,7 @@ func (x *GetLoadRequest) String() string {
 func (*GetLoadRequest) ProtoMessage() {}
 
 func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5219,7 +5315,7 @@ func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadRequest.ProtoReflect.Descriptor instead.
 func (*GetLoadRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 // Counters only rise; whoever asks twice gets rates.
@@ -5234,7 +5330,7 @@ type GetLoadResponse struct {
 
 func (x *GetLoadResponse) Reset() {
 	*x = GetLoadResponse{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5246,7 +5342,7 @@ func (x *GetLoadResponse) String() string {
 func (*GetLoadResponse) ProtoMessage() {}
 
 func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5259,7 +5355,7 @@ func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadResponse.ProtoReflect.Descriptor instead.
 func (*GetLoadResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *GetLoadResponse) GetTime() *timestamppb.Timestamp {
@@ -5301,7 +5397,7 @@ type MediumLoad struct {
 
 func (x *MediumLoad) Reset() {
 	*x = MediumLoad{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5313,7 +5409,7 @@ func (x *MediumLoad) String() string {
 func (*MediumLoad) ProtoMessage() {}
 
 func (x *MediumLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5326,7 +5422,7 @@ func (x *MediumLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MediumLoad.ProtoReflect.Descriptor instead.
 func (*MediumLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *MediumLoad) GetName() string {
@@ -5410,7 +5506,7 @@ type OperationLoad struct {
 
 func (x *OperationLoad) Reset() {
 	*x = OperationLoad{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5422,7 +5518,7 @@ func (x *OperationLoad) String() string {
 func (*OperationLoad) ProtoMessage() {}
 
 func (x *OperationLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5435,7 +5531,7 @@ func (x *OperationLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationLoad.ProtoReflect.Descriptor instead.
 func (*OperationLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *OperationLoad) GetName() string {
@@ -5475,7 +5571,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5487,7 +5583,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5500,7 +5596,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *NodeLoad) GetId() uint32 {
@@ -5627,7 +5723,7 @@ type Volume struct {
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5639,7 +5735,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5652,7 +5748,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Volume) GetId() string {
@@ -6025,7 +6121,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6037,7 +6133,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6050,7 +6146,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Attachment) GetId() string {
@@ -6102,7 +6198,7 @@ type AttachVolumeRequest struct {
 
 func (x *AttachVolumeRequest) Reset() {
 	*x = AttachVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6114,7 +6210,7 @@ func (x *AttachVolumeRequest) String() string {
 func (*AttachVolumeRequest) ProtoMessage() {}
 
 func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6127,7 +6223,7 @@ func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeRequest.ProtoReflect.Descriptor instead.
 func (*AttachVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *AttachVolumeRequest) GetName() string {
@@ -6181,7 +6277,7 @@ type AttachVolumeResponse struct {
 
 func (x *AttachVolumeResponse) Reset() {
 	*x = AttachVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6193,7 +6289,7 @@ func (x *AttachVolumeResponse) String() string {
 func (*AttachVolumeResponse) ProtoMessage() {}
 
 func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6206,7 +6302,7 @@ func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeResponse.ProtoReflect.Descriptor instead.
 func (*AttachVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *AttachVolumeResponse) GetFenced() []*Attachment {
@@ -6226,7 +6322,7 @@ type FenceVolumeRequest struct {
 
 func (x *FenceVolumeRequest) Reset() {
 	*x = FenceVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6238,7 +6334,7 @@ func (x *FenceVolumeRequest) String() string {
 func (*FenceVolumeRequest) ProtoMessage() {}
 
 func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6251,7 +6347,7 @@ func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FenceVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *FenceVolumeRequest) GetName() string {
@@ -6277,7 +6373,7 @@ type FenceVolumeResponse struct {
 
 func (x *FenceVolumeResponse) Reset() {
 	*x = FenceVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6289,7 +6385,7 @@ func (x *FenceVolumeResponse) String() string {
 func (*FenceVolumeResponse) ProtoMessage() {}
 
 func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6302,7 +6398,7 @@ func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FenceVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *FenceVolumeResponse) GetFenced() []*Attachment {
@@ -6322,7 +6418,7 @@ type FreezeVolumeRequest struct {
 
 func (x *FreezeVolumeRequest) Reset() {
 	*x = FreezeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6334,7 +6430,7 @@ func (x *FreezeVolumeRequest) String() string {
 func (*FreezeVolumeRequest) ProtoMessage() {}
 
 func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6347,7 +6443,7 @@ func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FreezeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *FreezeVolumeRequest) GetName() string {
@@ -6373,7 +6469,7 @@ type FreezeVolumeResponse struct {
 
 func (x *FreezeVolumeResponse) Reset() {
 	*x = FreezeVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6385,7 +6481,7 @@ func (x *FreezeVolumeResponse) String() string {
 func (*FreezeVolumeResponse) ProtoMessage() {}
 
 func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6398,7 +6494,7 @@ func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FreezeVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *FreezeVolumeResponse) GetHosts() []string {
@@ -6418,7 +6514,7 @@ type ThawVolumeRequest struct {
 
 func (x *ThawVolumeRequest) Reset() {
 	*x = ThawVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6430,7 +6526,7 @@ func (x *ThawVolumeRequest) String() string {
 func (*ThawVolumeRequest) ProtoMessage() {}
 
 func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6443,7 +6539,7 @@ func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThawVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ThawVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ThawVolumeRequest) GetName() string {
@@ -6468,7 +6564,7 @@ type ThawVolumeResponse struct {
 
 func (x *ThawVolumeResponse) Reset() {
 	*x = ThawVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6480,7 +6576,7 @@ func (x *ThawVolumeResponse) String() string {
 func (*ThawVolumeResponse) ProtoMessage() {}
 
 func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6493,7 +6589,7 @@ func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThawVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ThawVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 type WatchFreezeRequest struct {
@@ -6508,7 +6604,7 @@ type WatchFreezeRequest struct {
 
 func (x *WatchFreezeRequest) Reset() {
 	*x = WatchFreezeRequest{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6520,7 +6616,7 @@ func (x *WatchFreezeRequest) String() string {
 func (*WatchFreezeRequest) ProtoMessage() {}
 
 func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6533,7 +6629,7 @@ func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchFreezeRequest.ProtoReflect.Descriptor instead.
 func (*WatchFreezeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *WatchFreezeRequest) GetName() string {
@@ -6573,7 +6669,7 @@ type WatchFreezeResponse struct {
 
 func (x *WatchFreezeResponse) Reset() {
 	*x = WatchFreezeResponse{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6585,7 +6681,7 @@ func (x *WatchFreezeResponse) String() string {
 func (*WatchFreezeResponse) ProtoMessage() {}
 
 func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6598,7 +6694,7 @@ func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchFreezeResponse.ProtoReflect.Descriptor instead.
 func (*WatchFreezeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *WatchFreezeResponse) GetId() string {
@@ -6632,7 +6728,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6644,7 +6740,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6657,7 +6753,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -6789,7 +6885,7 @@ type SetRedundancyRequest struct {
 
 func (x *SetRedundancyRequest) Reset() {
 	*x = SetRedundancyRequest{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6801,7 +6897,7 @@ func (x *SetRedundancyRequest) String() string {
 func (*SetRedundancyRequest) ProtoMessage() {}
 
 func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6814,7 +6910,7 @@ func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRedundancyRequest.ProtoReflect.Descriptor instead.
 func (*SetRedundancyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SetRedundancyRequest) GetName() string {
@@ -6882,7 +6978,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6894,7 +6990,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6907,7 +7003,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -6928,7 +7024,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6940,7 +7036,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6953,7 +7049,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -6988,7 +7084,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7000,7 +7096,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7013,7 +7109,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -7046,7 +7142,7 @@ type CountMediaRequest struct {
 
 func (x *CountMediaRequest) Reset() {
 	*x = CountMediaRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7058,7 +7154,7 @@ func (x *CountMediaRequest) String() string {
 func (*CountMediaRequest) ProtoMessage() {}
 
 func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7071,7 +7167,7 @@ func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
 func (*CountMediaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CountMediaRequest) GetNames() []string {
@@ -7090,7 +7186,7 @@ type CountMediaResponse struct {
 
 func (x *CountMediaResponse) Reset() {
 	*x = CountMediaResponse{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7102,7 +7198,7 @@ func (x *CountMediaResponse) String() string {
 func (*CountMediaResponse) ProtoMessage() {}
 
 func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7115,7 +7211,7 @@ func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
 func (*CountMediaResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CountMediaResponse) GetVolumes() []*Volume {
@@ -7135,7 +7231,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7147,7 +7243,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7160,7 +7256,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -7187,7 +7283,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7199,7 +7295,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7212,7 +7308,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -7240,7 +7336,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7252,7 +7348,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7265,7 +7361,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -7301,7 +7397,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7313,7 +7409,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7326,7 +7422,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -7361,14 +7457,14 @@ type DeleteVolumeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bytes         int64                  `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	TrashId       string                 `protobuf:"bytes,2,opt,name=trash_id,json=trashId,proto3" json:"trash_id,omitempty"` // set when it went to the trash
-	Expires       *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expires,proto3" json:"expires,omitempty"`
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expires,proto3" json:"expires,omitempty"`                // absent if it has a protected version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7380,7 +7476,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7393,7 +7489,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -7428,7 +7524,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7440,7 +7536,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7453,7 +7549,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -7492,7 +7588,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7504,7 +7600,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7517,7 +7613,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -7595,7 +7691,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7607,7 +7703,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7620,7 +7716,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -7762,7 +7858,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7774,7 +7870,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7787,7 +7883,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -7834,7 +7930,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7846,7 +7942,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7859,7 +7955,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -7881,7 +7977,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7893,7 +7989,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7906,7 +8002,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -7938,7 +8034,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7950,7 +8046,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7963,7 +8059,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 type SettleGroupRequest struct {
@@ -7976,7 +8072,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7988,7 +8084,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8001,7 +8097,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -8029,7 +8125,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8041,7 +8137,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8054,7 +8150,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -8090,7 +8186,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8102,7 +8198,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8115,7 +8211,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -8158,7 +8254,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8170,7 +8266,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8183,7 +8279,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -8225,7 +8321,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8237,7 +8333,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8250,7 +8346,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -8285,7 +8381,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8297,7 +8393,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8310,7 +8406,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -8343,7 +8439,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8355,7 +8451,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8368,7 +8464,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -8388,7 +8484,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8400,7 +8496,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8413,7 +8509,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -8440,7 +8536,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8452,7 +8548,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8465,7 +8561,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -8496,7 +8592,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8508,7 +8604,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8521,7 +8617,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -8575,7 +8671,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8587,7 +8683,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8600,7 +8696,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -8620,7 +8716,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8632,7 +8728,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8645,7 +8741,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -8671,7 +8767,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8683,7 +8779,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8696,7 +8792,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -8719,7 +8815,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8731,7 +8827,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8744,7 +8840,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Child) GetName() string {
@@ -8796,7 +8892,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8808,7 +8904,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8821,7 +8917,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -8877,7 +8973,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8889,7 +8985,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8902,7 +8998,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -8937,7 +9033,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8949,7 +9045,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8962,7 +9058,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -8997,7 +9093,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9009,7 +9105,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9022,7 +9118,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -9056,7 +9152,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9068,7 +9164,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9081,7 +9177,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -9107,7 +9203,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9119,7 +9215,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9132,7 +9228,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -9155,7 +9251,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9167,7 +9263,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9180,7 +9276,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -9229,7 +9325,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9241,7 +9337,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9254,7 +9350,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -9292,7 +9388,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9304,7 +9400,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9317,7 +9413,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -9372,7 +9468,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9384,7 +9480,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9397,7 +9493,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -9422,7 +9518,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9434,7 +9530,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9447,7 +9543,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 type KeepImportRequest struct {
@@ -9460,7 +9556,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9472,7 +9568,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9485,7 +9581,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -9510,7 +9606,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9522,7 +9618,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9535,7 +9631,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 type Entry struct {
@@ -9562,7 +9658,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9574,7 +9670,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9587,7 +9683,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Entry) GetPath() string {
@@ -9706,7 +9802,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9718,7 +9814,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9731,7 +9827,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -9764,7 +9860,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9776,7 +9872,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9789,7 +9885,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -9807,7 +9903,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9819,7 +9915,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9832,7 +9928,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 type ListDirectoryRequest struct {
@@ -9847,7 +9943,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9859,7 +9955,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9872,7 +9968,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -9913,7 +10009,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9925,7 +10021,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9938,7 +10034,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -9965,7 +10061,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9977,7 +10073,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9990,7 +10086,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -10019,7 +10115,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10031,7 +10127,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10044,7 +10140,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -10085,7 +10181,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10097,7 +10193,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10110,7 +10206,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -10137,7 +10233,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10149,7 +10245,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10162,7 +10258,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -10194,7 +10290,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10206,7 +10302,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10219,7 +10315,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -10275,7 +10371,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10287,7 +10383,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10300,7 +10396,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -10335,7 +10431,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10347,7 +10443,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10360,7 +10456,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -10394,7 +10490,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10406,7 +10502,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10419,7 +10515,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -10446,7 +10542,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10458,7 +10554,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10471,7 +10567,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -10499,15 +10595,16 @@ type TrashEntry struct {
 	Created       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created,proto3" json:"created,omitempty"`
 	Number        uint64                 `protobuf:"varint,8,opt,name=number,proto3" json:"number,omitempty"`
 	Kind          string                 `protobuf:"bytes,9,opt,name=kind,proto3" json:"kind,omitempty"`
-	Source        string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"` // user, curve, schedule
-	Bytes         int64                  `protobuf:"varint,11,opt,name=bytes,proto3" json:"bytes,omitempty"`  // in its segments, one replica; 0 = not known
+	Source        string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"`        // user, curve, schedule
+	Bytes         int64                  `protobuf:"varint,11,opt,name=bytes,proto3" json:"bytes,omitempty"`         // in its segments, one replica; 0 = not known
+	Protected     bool                   `protobuf:"varint,12,opt,name=protected,proto3" json:"protected,omitempty"` // it has a protected version, so it does not expire and cannot be purged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10519,7 +10616,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10532,7 +10629,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -10612,6 +10709,13 @@ func (x *TrashEntry) GetBytes() int64 {
 	return 0
 }
 
+func (x *TrashEntry) GetProtected() bool {
+	if x != nil {
+		return x.Protected
+	}
+	return false
+}
+
 type MoveToTrashRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -10623,7 +10727,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10635,7 +10739,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10648,7 +10752,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -10682,7 +10786,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10694,7 +10798,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10707,7 +10811,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -10734,7 +10838,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10746,7 +10850,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10759,7 +10863,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -10788,7 +10892,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10800,7 +10904,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10813,7 +10917,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -10855,7 +10959,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10867,7 +10971,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10880,7 +10984,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -10908,13 +11012,14 @@ type PurgeTrashResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Removed       int32                  `protobuf:"varint,1,opt,name=removed,proto3" json:"removed,omitempty"`
 	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Protected     int32                  `protobuf:"varint,3,opt,name=protected,proto3" json:"protected,omitempty"` // media that stay because they have a protected version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10926,7 +11031,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10939,7 +11044,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -10952,6 +11057,13 @@ func (x *PurgeTrashResponse) GetRemoved() int32 {
 func (x *PurgeTrashResponse) GetBytes() int64 {
 	if x != nil {
 		return x.Bytes
+	}
+	return 0
+}
+
+func (x *PurgeTrashResponse) GetProtected() int32 {
+	if x != nil {
+		return x.Protected
 	}
 	return 0
 }
@@ -10972,7 +11084,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10984,7 +11096,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10997,7 +11109,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *User) GetName() string {
@@ -11069,7 +11181,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11081,7 +11193,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11094,7 +11206,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -11140,7 +11252,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11152,7 +11264,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11165,7 +11277,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 type ListUsersResponse struct {
@@ -11177,7 +11289,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11189,7 +11301,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11202,7 +11314,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -11224,7 +11336,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11236,7 +11348,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11249,7 +11361,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -11290,7 +11402,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11302,7 +11414,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11315,7 +11427,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -11342,7 +11454,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11354,7 +11466,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11367,7 +11479,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -11396,7 +11508,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11408,7 +11520,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11421,7 +11533,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -11461,7 +11573,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11473,7 +11585,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11486,7 +11598,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -11504,7 +11616,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11516,7 +11628,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11529,7 +11641,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 type Task struct {
@@ -11552,7 +11664,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11564,7 +11676,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11577,7 +11689,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *Task) GetId() string {
@@ -11673,7 +11785,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11685,7 +11797,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11698,7 +11810,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -11717,7 +11829,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11729,7 +11841,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11742,7 +11854,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -11761,7 +11873,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11773,7 +11885,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11786,7 +11898,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -11805,7 +11917,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11817,7 +11929,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11830,7 +11942,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -11865,7 +11977,7 @@ type Remote struct {
 
 func (x *Remote) Reset() {
 	*x = Remote{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11877,7 +11989,7 @@ func (x *Remote) String() string {
 func (*Remote) ProtoMessage() {}
 
 func (x *Remote) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11890,7 +12002,7 @@ func (x *Remote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remote.ProtoReflect.Descriptor instead.
 func (*Remote) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *Remote) GetName() string {
@@ -12036,7 +12148,7 @@ type CopyState struct {
 
 func (x *CopyState) Reset() {
 	*x = CopyState{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12048,7 +12160,7 @@ func (x *CopyState) String() string {
 func (*CopyState) ProtoMessage() {}
 
 func (x *CopyState) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12061,7 +12173,7 @@ func (x *CopyState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
 func (*CopyState) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *CopyState) GetMedium() string {
@@ -12182,7 +12294,7 @@ type RemoteSummary struct {
 
 func (x *RemoteSummary) Reset() {
 	*x = RemoteSummary{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12194,7 +12306,7 @@ func (x *RemoteSummary) String() string {
 func (*RemoteSummary) ProtoMessage() {}
 
 func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12207,7 +12319,7 @@ func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
 func (*RemoteSummary) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *RemoteSummary) GetName() string {
@@ -12265,7 +12377,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12277,7 +12389,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12290,7 +12402,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *Copy) GetId() string {
@@ -12436,7 +12548,7 @@ type RemoteWork struct {
 
 func (x *RemoteWork) Reset() {
 	*x = RemoteWork{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12448,7 +12560,7 @@ func (x *RemoteWork) String() string {
 func (*RemoteWork) ProtoMessage() {}
 
 func (x *RemoteWork) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12461,7 +12573,7 @@ func (x *RemoteWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
 func (*RemoteWork) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *RemoteWork) GetRemote() string {
@@ -12533,7 +12645,7 @@ type RemoteTasks struct {
 
 func (x *RemoteTasks) Reset() {
 	*x = RemoteTasks{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12545,7 +12657,7 @@ func (x *RemoteTasks) String() string {
 func (*RemoteTasks) ProtoMessage() {}
 
 func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12558,7 +12670,7 @@ func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
 func (*RemoteTasks) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *RemoteTasks) GetTasks() []*Task {
@@ -12613,7 +12725,7 @@ type RestoredCluster struct {
 
 func (x *RestoredCluster) Reset() {
 	*x = RestoredCluster{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12625,7 +12737,7 @@ func (x *RestoredCluster) String() string {
 func (*RestoredCluster) ProtoMessage() {}
 
 func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12638,7 +12750,7 @@ func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoredCluster.ProtoReflect.Descriptor instead.
 func (*RestoredCluster) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *RestoredCluster) GetId() string {
@@ -12707,7 +12819,7 @@ type AddRemoteRequest struct {
 
 func (x *AddRemoteRequest) Reset() {
 	*x = AddRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12719,7 +12831,7 @@ func (x *AddRemoteRequest) String() string {
 func (*AddRemoteRequest) ProtoMessage() {}
 
 func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12732,7 +12844,7 @@ func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
 func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *AddRemoteRequest) GetRemote() *Remote {
@@ -12759,7 +12871,7 @@ type CheckRemoteRequest struct {
 
 func (x *CheckRemoteRequest) Reset() {
 	*x = CheckRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12771,7 +12883,7 @@ func (x *CheckRemoteRequest) String() string {
 func (*CheckRemoteRequest) ProtoMessage() {}
 
 func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12784,7 +12896,7 @@ func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *CheckRemoteRequest) GetRemote() *Remote {
@@ -12809,7 +12921,7 @@ type CheckRemoteResponse struct {
 
 func (x *CheckRemoteResponse) Reset() {
 	*x = CheckRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12821,7 +12933,7 @@ func (x *CheckRemoteResponse) String() string {
 func (*CheckRemoteResponse) ProtoMessage() {}
 
 func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12834,7 +12946,7 @@ func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
 func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 type ListRemotesRequest struct {
@@ -12845,7 +12957,7 @@ type ListRemotesRequest struct {
 
 func (x *ListRemotesRequest) Reset() {
 	*x = ListRemotesRequest{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12857,7 +12969,7 @@ func (x *ListRemotesRequest) String() string {
 func (*ListRemotesRequest) ProtoMessage() {}
 
 func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12870,7 +12982,7 @@ func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 type ListRemotesResponse struct {
@@ -12884,7 +12996,7 @@ type ListRemotesResponse struct {
 
 func (x *ListRemotesResponse) Reset() {
 	*x = ListRemotesResponse{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12896,7 +13008,7 @@ func (x *ListRemotesResponse) String() string {
 func (*ListRemotesResponse) ProtoMessage() {}
 
 func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12909,7 +13021,7 @@ func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *ListRemotesResponse) GetRemotes() []*Remote {
@@ -12943,7 +13055,7 @@ type SetRemoteRateRequest struct {
 
 func (x *SetRemoteRateRequest) Reset() {
 	*x = SetRemoteRateRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12955,7 +13067,7 @@ func (x *SetRemoteRateRequest) String() string {
 func (*SetRemoteRateRequest) ProtoMessage() {}
 
 func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12968,7 +13080,7 @@ func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *SetRemoteRateRequest) GetName() string {
@@ -12995,7 +13107,7 @@ type RemoveRemoteRequest struct {
 
 func (x *RemoveRemoteRequest) Reset() {
 	*x = RemoveRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13007,7 +13119,7 @@ func (x *RemoveRemoteRequest) String() string {
 func (*RemoveRemoteRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13020,7 +13132,7 @@ func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *RemoveRemoteRequest) GetName() string {
@@ -13045,7 +13157,7 @@ type RemoveRemoteResponse struct {
 
 func (x *RemoveRemoteResponse) Reset() {
 	*x = RemoveRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13057,7 +13169,7 @@ func (x *RemoveRemoteResponse) String() string {
 func (*RemoveRemoteResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13070,7 +13182,7 @@ func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 type CopyToRemoteRequest struct {
@@ -13084,7 +13196,7 @@ type CopyToRemoteRequest struct {
 
 func (x *CopyToRemoteRequest) Reset() {
 	*x = CopyToRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13096,7 +13208,7 @@ func (x *CopyToRemoteRequest) String() string {
 func (*CopyToRemoteRequest) ProtoMessage() {}
 
 func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13109,7 +13221,7 @@ func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *CopyToRemoteRequest) GetRemote() string {
@@ -13146,7 +13258,7 @@ type SetRemoteScheduleRequest struct {
 
 func (x *SetRemoteScheduleRequest) Reset() {
 	*x = SetRemoteScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13158,7 +13270,7 @@ func (x *SetRemoteScheduleRequest) String() string {
 func (*SetRemoteScheduleRequest) ProtoMessage() {}
 
 func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13171,7 +13283,7 @@ func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *SetRemoteScheduleRequest) GetRemote() string {
@@ -13221,13 +13333,17 @@ type RemoteRule struct {
 	Media         int32                  `protobuf:"varint,7,opt,name=media,proto3" json:"media,omitempty"` // that it copies now
 	Last          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last,proto3" json:"last,omitempty"`    // when it last began to copy them
 	Error         string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`  // what went wrong then
+	Exclude       []string               `protobuf:"bytes,10,rep,name=exclude,proto3" json:"exclude,omitempty"`
+	At            string                 `protobuf:"bytes,11,opt,name=at,proto3" json:"at,omitempty"`
+	TimeZone      string                 `protobuf:"bytes,12,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
+	KeepDeleted   *durationpb.Duration   `protobuf:"bytes,13,opt,name=keep_deleted,json=keepDeleted,proto3" json:"keep_deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RemoteRule) Reset() {
 	*x = RemoteRule{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13239,7 +13355,7 @@ func (x *RemoteRule) String() string {
 func (*RemoteRule) ProtoMessage() {}
 
 func (x *RemoteRule) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13252,7 +13368,7 @@ func (x *RemoteRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
 func (*RemoteRule) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *RemoteRule) GetName() string {
@@ -13318,6 +13434,34 @@ func (x *RemoteRule) GetError() string {
 	return ""
 }
 
+func (x *RemoteRule) GetExclude() []string {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetAt() string {
+	if x != nil {
+		return x.At
+	}
+	return ""
+}
+
+func (x *RemoteRule) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
+}
+
+func (x *RemoteRule) GetKeepDeleted() *durationpb.Duration {
+	if x != nil {
+		return x.KeepDeleted
+	}
+	return nil
+}
+
 // UnprotectedMedia are those that no active rule, remote schedule or mirror covers.
 type UnprotectedMedia struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -13329,7 +13473,7 @@ type UnprotectedMedia struct {
 
 func (x *UnprotectedMedia) Reset() {
 	*x = UnprotectedMedia{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13341,7 +13485,7 @@ func (x *UnprotectedMedia) String() string {
 func (*UnprotectedMedia) ProtoMessage() {}
 
 func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13354,7 +13498,7 @@ func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
 func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *UnprotectedMedia) GetCount() int32 {
@@ -13375,16 +13519,20 @@ type SetRemoteRuleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`
-	Paths         []string               `protobuf:"bytes,3,rep,name=paths,proto3" json:"paths,omitempty"` // of media and directories, which need not exist
-	All           bool                   `protobuf:"varint,4,opt,name=all,proto3" json:"all,omitempty"`    // instead: all media
-	Keep          string                 `protobuf:"bytes,5,opt,name=keep,proto3" json:"keep,omitempty"`   // such as hourly=24,daily=30
+	Paths         []string               `protobuf:"bytes,3,rep,name=paths,proto3" json:"paths,omitempty"`                                // of media and directories, which need not exist
+	All           bool                   `protobuf:"varint,4,opt,name=all,proto3" json:"all,omitempty"`                                   // instead: all media
+	Keep          string                 `protobuf:"bytes,5,opt,name=keep,proto3" json:"keep,omitempty"`                                  // such as hourly=24,daily=30
+	Exclude       []string               `protobuf:"bytes,6,rep,name=exclude,proto3" json:"exclude,omitempty"`                            // media and directories that it leaves out
+	At            string                 `protobuf:"bytes,7,opt,name=at,proto3" json:"at,omitempty"`                                      // HH:MM, when days, weeks, months and years begin; empty: 00:00
+	TimeZone      string                 `protobuf:"bytes,8,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`          // of that time, such as Europe/Berlin; empty: UTC
+	KeepDeleted   *durationpb.Duration   `protobuf:"bytes,9,opt,name=keep_deleted,json=keepDeleted,proto3" json:"keep_deleted,omitempty"` // how long the copies of a deleted medium stay; absent: until they are forgotten
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetRemoteRuleRequest) Reset() {
 	*x = SetRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13396,7 +13544,7 @@ func (x *SetRemoteRuleRequest) String() string {
 func (*SetRemoteRuleRequest) ProtoMessage() {}
 
 func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13409,7 +13557,7 @@ func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *SetRemoteRuleRequest) GetName() string {
@@ -13447,6 +13595,86 @@ func (x *SetRemoteRuleRequest) GetKeep() string {
 	return ""
 }
 
+func (x *SetRemoteRuleRequest) GetExclude() []string {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
+}
+
+func (x *SetRemoteRuleRequest) GetAt() string {
+	if x != nil {
+		return x.At
+	}
+	return ""
+}
+
+func (x *SetRemoteRuleRequest) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
+}
+
+func (x *SetRemoteRuleRequest) GetKeepDeleted() *durationpb.Duration {
+	if x != nil {
+		return x.KeepDeleted
+	}
+	return nil
+}
+
+type ListExpiringCopiesRequest struct {
+	state         protoimpl.MessageState      `protogen:"open.v1"`
+	Rule          *SetRemoteRuleRequest       `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
+	Schedules     []*SetRemoteScheduleRequest `protobuf:"bytes,2,rep,name=schedules,proto3" json:"schedules,omitempty"` // instead; all for one remote
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListExpiringCopiesRequest) Reset() {
+	*x = ListExpiringCopiesRequest{}
+	mi := &file_atoll_proto_msgTypes[204]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListExpiringCopiesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListExpiringCopiesRequest) ProtoMessage() {}
+
+func (x *ListExpiringCopiesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[204]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListExpiringCopiesRequest.ProtoReflect.Descriptor instead.
+func (*ListExpiringCopiesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{204}
+}
+
+func (x *ListExpiringCopiesRequest) GetRule() *SetRemoteRuleRequest {
+	if x != nil {
+		return x.Rule
+	}
+	return nil
+}
+
+func (x *ListExpiringCopiesRequest) GetSchedules() []*SetRemoteScheduleRequest {
+	if x != nil {
+		return x.Schedules
+	}
+	return nil
+}
+
 type SetRemoteRuleResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Rule          *RemoteRule            `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
@@ -13457,7 +13685,7 @@ type SetRemoteRuleResponse struct {
 
 func (x *SetRemoteRuleResponse) Reset() {
 	*x = SetRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13469,7 +13697,7 @@ func (x *SetRemoteRuleResponse) String() string {
 func (*SetRemoteRuleResponse) ProtoMessage() {}
 
 func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13482,7 +13710,7 @@ func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
@@ -13510,7 +13738,7 @@ type UpdateRemoteRuleRequest struct {
 
 func (x *UpdateRemoteRuleRequest) Reset() {
 	*x = UpdateRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13522,7 +13750,7 @@ func (x *UpdateRemoteRuleRequest) String() string {
 func (*UpdateRemoteRuleRequest) ProtoMessage() {}
 
 func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13535,7 +13763,7 @@ func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *UpdateRemoteRuleRequest) GetName() string {
@@ -13568,7 +13796,7 @@ type RemoveRemoteRuleRequest struct {
 
 func (x *RemoveRemoteRuleRequest) Reset() {
 	*x = RemoveRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13580,7 +13808,7 @@ func (x *RemoveRemoteRuleRequest) String() string {
 func (*RemoveRemoteRuleRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13593,7 +13821,7 @@ func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *RemoveRemoteRuleRequest) GetName() string {
@@ -13611,7 +13839,7 @@ type RemoveRemoteRuleResponse struct {
 
 func (x *RemoveRemoteRuleResponse) Reset() {
 	*x = RemoveRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13623,7 +13851,7 @@ func (x *RemoveRemoteRuleResponse) String() string {
 func (*RemoveRemoteRuleResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13636,7 +13864,7 @@ func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 type ListRemoteRulesRequest struct {
@@ -13647,7 +13875,7 @@ type ListRemoteRulesRequest struct {
 
 func (x *ListRemoteRulesRequest) Reset() {
 	*x = ListRemoteRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13659,7 +13887,7 @@ func (x *ListRemoteRulesRequest) String() string {
 func (*ListRemoteRulesRequest) ProtoMessage() {}
 
 func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13672,7 +13900,7 @@ func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 type ListRemoteRulesResponse struct {
@@ -13685,7 +13913,7 @@ type ListRemoteRulesResponse struct {
 
 func (x *ListRemoteRulesResponse) Reset() {
 	*x = ListRemoteRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13697,7 +13925,7 @@ func (x *ListRemoteRulesResponse) String() string {
 func (*ListRemoteRulesResponse) ProtoMessage() {}
 
 func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13710,7 +13938,7 @@ func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
@@ -13737,7 +13965,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13749,7 +13977,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13762,7 +13990,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -13790,7 +14018,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13802,7 +14030,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13815,7 +14043,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -13853,7 +14081,7 @@ type RemoteScrub struct {
 
 func (x *RemoteScrub) Reset() {
 	*x = RemoteScrub{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13865,7 +14093,7 @@ func (x *RemoteScrub) String() string {
 func (*RemoteScrub) ProtoMessage() {}
 
 func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13878,7 +14106,7 @@ func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteScrub.ProtoReflect.Descriptor instead.
 func (*RemoteScrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *RemoteScrub) GetOff() bool {
@@ -13929,7 +14157,7 @@ type SetRemoteScrubRequest struct {
 
 func (x *SetRemoteScrubRequest) Reset() {
 	*x = SetRemoteScrubRequest{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13941,7 +14169,7 @@ func (x *SetRemoteScrubRequest) String() string {
 func (*SetRemoteScrubRequest) ProtoMessage() {}
 
 func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13954,7 +14182,7 @@ func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScrubRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScrubRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *SetRemoteScrubRequest) GetName() string {
@@ -14007,7 +14235,7 @@ type RestoreLoss struct {
 
 func (x *RestoreLoss) Reset() {
 	*x = RestoreLoss{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14019,7 +14247,7 @@ func (x *RestoreLoss) String() string {
 func (*RestoreLoss) ProtoMessage() {}
 
 func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14032,7 +14260,7 @@ func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreLoss.ProtoReflect.Descriptor instead.
 func (*RestoreLoss) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *RestoreLoss) GetBytes() int64 {
@@ -14087,7 +14315,7 @@ type LostRange struct {
 
 func (x *LostRange) Reset() {
 	*x = LostRange{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14099,7 +14327,7 @@ func (x *LostRange) String() string {
 func (*LostRange) ProtoMessage() {}
 
 func (x *LostRange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14112,7 +14340,7 @@ func (x *LostRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostRange.ProtoReflect.Descriptor instead.
 func (*LostRange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *LostRange) GetOffset() int64 {
@@ -14141,7 +14369,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14153,7 +14381,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14166,7 +14394,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -14217,7 +14445,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14229,7 +14457,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14242,7 +14470,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -14342,7 +14570,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14354,7 +14582,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14367,7 +14595,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -14421,7 +14649,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14433,7 +14661,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14446,7 +14674,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *MountRequest) GetName() string {
@@ -14504,7 +14732,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14516,7 +14744,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14529,7 +14757,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *MountInfo) GetName() string {
@@ -14577,7 +14805,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14589,7 +14817,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14602,7 +14830,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -14627,7 +14855,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14639,7 +14867,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14652,7 +14880,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 type ListMountsRequest struct {
@@ -14663,7 +14891,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14675,7 +14903,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14688,7 +14916,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 type ListMountsResponse struct {
@@ -14700,7 +14928,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14712,7 +14940,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14725,7 +14953,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -14744,7 +14972,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14756,7 +14984,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14769,7 +14997,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -14791,7 +15019,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14803,7 +15031,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14816,7 +15044,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -14867,7 +15095,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14879,7 +15107,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14892,7 +15120,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -14989,7 +15217,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15001,7 +15229,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15014,7 +15242,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -15040,7 +15268,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15052,7 +15280,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15065,7 +15293,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -15084,7 +15312,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15096,7 +15324,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15109,7 +15337,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -15127,7 +15355,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15139,7 +15367,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15152,7 +15380,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -15173,7 +15401,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15185,7 +15413,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15198,7 +15426,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -15273,7 +15501,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15285,7 +15513,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15298,7 +15526,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -15324,7 +15552,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15336,7 +15564,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15349,7 +15577,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -15414,7 +15642,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15426,7 +15654,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15439,7 +15667,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -15528,7 +15756,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15540,7 +15768,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15553,7 +15781,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -15574,7 +15802,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15586,7 +15814,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15599,7 +15827,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -15639,7 +15867,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15651,7 +15879,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15664,7 +15892,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *Client) GetProtocol() string {
@@ -15748,7 +15976,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15760,7 +15988,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15773,7 +16001,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *Mirror) GetName() string {
@@ -15910,7 +16138,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15922,7 +16150,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15935,7 +16163,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -15996,7 +16224,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16008,7 +16236,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16021,7 +16249,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -16040,7 +16268,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16052,7 +16280,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16065,7 +16293,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -16085,7 +16313,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16097,7 +16325,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16110,7 +16338,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -16138,7 +16366,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16150,7 +16378,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16163,7 +16391,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -16197,7 +16425,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16209,7 +16437,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16222,7 +16450,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -16248,7 +16476,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16260,7 +16488,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16273,7 +16501,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -16292,7 +16520,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16304,7 +16532,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16317,7 +16545,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -16337,7 +16565,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16349,7 +16577,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16362,7 +16590,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -16389,7 +16617,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16401,7 +16629,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16414,7 +16642,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -16440,7 +16668,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16452,7 +16680,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16465,7 +16693,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -16487,7 +16715,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16499,7 +16727,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16512,7 +16740,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{249}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -16553,7 +16781,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16565,7 +16793,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16578,7 +16806,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{250}
+	return file_atoll_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -16610,7 +16838,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16622,7 +16850,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16635,7 +16863,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{251}
+	return file_atoll_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -16701,7 +16929,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16713,7 +16941,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16726,7 +16954,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{252}
+	return file_atoll_proto_rawDescGZIP(), []int{255}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -16779,7 +17007,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16791,7 +17019,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16804,7 +17032,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{253}
+	return file_atoll_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -16870,7 +17098,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16882,7 +17110,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16895,7 +17123,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{254}
+	return file_atoll_proto_rawDescGZIP(), []int{257}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -16952,7 +17180,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16964,7 +17192,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16977,7 +17205,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{255}
+	return file_atoll_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -17016,7 +17244,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17028,7 +17256,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17041,7 +17269,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{256}
+	return file_atoll_proto_rawDescGZIP(), []int{259}
 }
 
 type GetMirrorPagesRequest struct {
@@ -17058,7 +17286,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17070,7 +17298,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17083,7 +17311,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{257}
+	return file_atoll_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -17141,7 +17369,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17153,7 +17381,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17166,7 +17394,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{258}
+	return file_atoll_proto_rawDescGZIP(), []int{261}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -17211,7 +17439,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17223,7 +17451,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17236,7 +17464,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{259}
+	return file_atoll_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -17290,7 +17518,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17302,7 +17530,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17315,7 +17543,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{260}
+	return file_atoll_proto_rawDescGZIP(), []int{263}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -17336,7 +17564,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17348,7 +17576,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17361,7 +17589,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{261}
+	return file_atoll_proto_rawDescGZIP(), []int{264}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -17399,7 +17627,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17411,7 +17639,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17424,7 +17652,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{262}
+	return file_atoll_proto_rawDescGZIP(), []int{265}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -17482,7 +17710,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[266]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17494,7 +17722,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[266]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17507,7 +17735,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{263}
+	return file_atoll_proto_rawDescGZIP(), []int{266}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -17544,7 +17772,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[267]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17556,7 +17784,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[267]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17569,7 +17797,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{264}
+	return file_atoll_proto_rawDescGZIP(), []int{267}
 }
 
 func (x *Key) GetKey() []byte {
@@ -17620,7 +17848,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[268]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17632,7 +17860,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[268]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17645,7 +17873,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{265}
+	return file_atoll_proto_rawDescGZIP(), []int{268}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -17695,7 +17923,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[269]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17707,7 +17935,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[269]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17720,7 +17948,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{266}
+	return file_atoll_proto_rawDescGZIP(), []int{269}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -17767,7 +17995,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[270]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17779,7 +18007,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[270]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17792,7 +18020,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{267}
+	return file_atoll_proto_rawDescGZIP(), []int{270}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -17855,7 +18083,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[271]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17867,7 +18095,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[271]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17880,7 +18108,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{268}
+	return file_atoll_proto_rawDescGZIP(), []int{271}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -17913,7 +18141,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[272]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17925,7 +18153,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[272]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17938,7 +18166,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{269}
+	return file_atoll_proto_rawDescGZIP(), []int{272}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -17956,7 +18184,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[273]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17968,7 +18196,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[273]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17981,7 +18209,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{270}
+	return file_atoll_proto_rawDescGZIP(), []int{273}
 }
 
 type AddNodeResponse struct {
@@ -17994,7 +18222,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[274]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18006,7 +18234,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[274]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18019,7 +18247,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{271}
+	return file_atoll_proto_rawDescGZIP(), []int{274}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -18051,7 +18279,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[275]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18063,7 +18291,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[275]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18076,7 +18304,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{272}
+	return file_atoll_proto_rawDescGZIP(), []int{275}
 }
 
 func (x *AccessKey) GetId() string {
@@ -18141,7 +18369,7 @@ type CreateAccessKeyRequest struct {
 
 func (x *CreateAccessKeyRequest) Reset() {
 	*x = CreateAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[276]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18153,7 +18381,7 @@ func (x *CreateAccessKeyRequest) String() string {
 func (*CreateAccessKeyRequest) ProtoMessage() {}
 
 func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[276]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18166,7 +18394,7 @@ func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{273}
+	return file_atoll_proto_rawDescGZIP(), []int{276}
 }
 
 func (x *CreateAccessKeyRequest) GetUser() string {
@@ -18214,7 +18442,7 @@ type CreateAccessKeyResponse struct {
 
 func (x *CreateAccessKeyResponse) Reset() {
 	*x = CreateAccessKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[277]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18226,7 +18454,7 @@ func (x *CreateAccessKeyResponse) String() string {
 func (*CreateAccessKeyResponse) ProtoMessage() {}
 
 func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[277]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18239,7 +18467,7 @@ func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyResponse.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{274}
+	return file_atoll_proto_rawDescGZIP(), []int{277}
 }
 
 func (x *CreateAccessKeyResponse) GetKey() *AccessKey {
@@ -18264,7 +18492,7 @@ type ListAccessKeysRequest struct {
 
 func (x *ListAccessKeysRequest) Reset() {
 	*x = ListAccessKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[278]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18276,7 +18504,7 @@ func (x *ListAccessKeysRequest) String() string {
 func (*ListAccessKeysRequest) ProtoMessage() {}
 
 func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[278]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18289,7 +18517,7 @@ func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{275}
+	return file_atoll_proto_rawDescGZIP(), []int{278}
 }
 
 type ListAccessKeysResponse struct {
@@ -18301,7 +18529,7 @@ type ListAccessKeysResponse struct {
 
 func (x *ListAccessKeysResponse) Reset() {
 	*x = ListAccessKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[279]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18313,7 +18541,7 @@ func (x *ListAccessKeysResponse) String() string {
 func (*ListAccessKeysResponse) ProtoMessage() {}
 
 func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[279]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18326,7 +18554,7 @@ func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{276}
+	return file_atoll_proto_rawDescGZIP(), []int{279}
 }
 
 func (x *ListAccessKeysResponse) GetKeys() []*AccessKey {
@@ -18345,7 +18573,7 @@ type RevokeAccessKeyRequest struct {
 
 func (x *RevokeAccessKeyRequest) Reset() {
 	*x = RevokeAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[280]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18357,7 +18585,7 @@ func (x *RevokeAccessKeyRequest) String() string {
 func (*RevokeAccessKeyRequest) ProtoMessage() {}
 
 func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[280]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18370,7 +18598,7 @@ func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{277}
+	return file_atoll_proto_rawDescGZIP(), []int{280}
 }
 
 func (x *RevokeAccessKeyRequest) GetId() string {
@@ -18634,7 +18862,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
 	"\n" +
 	"disk_class\x18\x02 \x01(\tR\tdiskClass\x12\x18\n" +
-	"\astandby\x18\x03 \x01(\bR\astandby\"\x12\n" +
+	"\astandby\x18\x03 \x01(\bR\astandby\"D\n" +
+	"\x1eListReplacementWarningsRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\"=\n" +
+	"\x1fListReplacementWarningsResponse\x12\x1a\n" +
+	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"\x12\n" +
 	"\x10GetConfigRequest\"B\n" +
 	"\x11GetConfigResponse\x12-\n" +
 	"\bsettings\x18\x01 \x03(\v2\x11.atoll.v1.SettingR\bsettings\"I\n" +
@@ -19290,7 +19523,7 @@ const file_atoll_proto_rawDesc = "" +
 	"used_bytes\x18\x02 \x01(\x03R\tusedBytes\"P\n" +
 	"\x10SetLimitsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
-	"\x06limits\x18\x02 \x01(\v2\x10.atoll.v1.LimitsR\x06limits\"\xe1\x02\n" +
+	"\x06limits\x18\x02 \x01(\v2\x10.atoll.v1.LimitsR\x06limits\"\xff\x02\n" +
 	"\n" +
 	"TrashEntry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -19305,7 +19538,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04kind\x18\t \x01(\tR\x04kind\x12\x16\n" +
 	"\x06source\x18\n" +
 	" \x01(\tR\x06source\x12\x14\n" +
-	"\x05bytes\x18\v \x01(\x03R\x05bytes\"v\n" +
+	"\x05bytes\x18\v \x01(\x03R\x05bytes\x12\x1c\n" +
+	"\tprotected\x18\f \x01(\bR\tprotected\"v\n" +
 	"\x12MoveToTrashRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
 	"\aexpires\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x16\n" +
@@ -19325,10 +19559,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\x11PurgeTrashRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12A\n" +
 	"\x0eexpired_before\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\rexpiredBefore\x12\x10\n" +
-	"\x03all\x18\x03 \x01(\bR\x03all\"D\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\"b\n" +
 	"\x12PurgeTrashResponse\x12\x18\n" +
 	"\aremoved\x18\x01 \x01(\x05R\aremoved\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xff\x01\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x1c\n" +
+	"\tprotected\x18\x03 \x01(\x05R\tprotected\"\xff\x01\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fhas_password\x18\x02 \x01(\bR\vhasPassword\x12\x16\n" +
@@ -19511,7 +19746,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04keep\x18\x03 \x01(\tR\x04keep\x12\x10\n" +
 	"\x03off\x18\x04 \x01(\bR\x03off\x12\x1b\n" +
-	"\btogether\x18\xe6\x01 \x03(\tR\btogether\"\x8d\x02\n" +
+	"\btogether\x18\xe6\x01 \x03(\tR\btogether\"\x92\x03\n" +
 	"\n" +
 	"RemoteRule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
@@ -19522,16 +19757,28 @@ const file_atoll_proto_rawDesc = "" +
 	"\binterval\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x14\n" +
 	"\x05media\x18\a \x01(\x05R\x05media\x12.\n" +
 	"\x04last\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x04last\x12\x14\n" +
-	"\x05error\x18\t \x01(\tR\x05error\">\n" +
+	"\x05error\x18\t \x01(\tR\x05error\x12\x18\n" +
+	"\aexclude\x18\n" +
+	" \x03(\tR\aexclude\x12\x0e\n" +
+	"\x02at\x18\v \x01(\tR\x02at\x12\x1b\n" +
+	"\ttime_zone\x18\f \x01(\tR\btimeZone\x12<\n" +
+	"\fkeep_deleted\x18\r \x01(\v2\x19.google.protobuf.DurationR\vkeepDeleted\">\n" +
 	"\x10UnprotectedMedia\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x05R\x05count\x12\x14\n" +
-	"\x05names\x18\x02 \x03(\tR\x05names\"~\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\"\x83\x02\n" +
 	"\x14SetRemoteRuleRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
 	"\x05paths\x18\x03 \x03(\tR\x05paths\x12\x10\n" +
 	"\x03all\x18\x04 \x01(\bR\x03all\x12\x12\n" +
-	"\x04keep\x18\x05 \x01(\tR\x04keep\"W\n" +
+	"\x04keep\x18\x05 \x01(\tR\x04keep\x12\x18\n" +
+	"\aexclude\x18\x06 \x03(\tR\aexclude\x12\x0e\n" +
+	"\x02at\x18\a \x01(\tR\x02at\x12\x1b\n" +
+	"\ttime_zone\x18\b \x01(\tR\btimeZone\x12<\n" +
+	"\fkeep_deleted\x18\t \x01(\v2\x19.google.protobuf.DurationR\vkeepDeleted\"\x91\x01\n" +
+	"\x19ListExpiringCopiesRequest\x122\n" +
+	"\x04rule\x18\x01 \x01(\v2\x1e.atoll.v1.SetRemoteRuleRequestR\x04rule\x12@\n" +
+	"\tschedules\x18\x02 \x03(\v2\".atoll.v1.SetRemoteScheduleRequestR\tschedules\"W\n" +
 	"\x15SetRemoteRuleResponse\x12(\n" +
 	"\x04rule\x18\x01 \x01(\v2\x14.atoll.v1.RemoteRuleR\x04rule\x12\x14\n" +
 	"\x05notes\x18\x02 \x03(\tR\x05notes\"g\n" +
@@ -19922,7 +20169,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x16ListAccessKeysResponse\x12'\n" +
 	"\x04keys\x18\x01 \x03(\v2\x13.atoll.v1.AccessKeyR\x04keys\"(\n" +
 	"\x16RevokeAccessKeyRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id2\xe6\a\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id2\xd6\b\n" +
 	"\x0eClusterService\x12D\n" +
 	"\tGetStatus\x12\x1a.atoll.v1.GetStatusRequest\x1a\x1b.atoll.v1.GetStatusResponse\x12D\n" +
 	"\tListNodes\x12\x1a.atoll.v1.ListNodesRequest\x1a\x1b.atoll.v1.ListNodesResponse\x123\n" +
@@ -19931,7 +20178,8 @@ const file_atoll_proto_rawDesc = "" +
 	"ListLosses\x12\x1b.atoll.v1.ListLossesRequest\x1a\x1c.atoll.v1.ListLossesResponse\x12A\n" +
 	"\rAdoptSegments\x12\x1e.atoll.v1.AdoptSegmentsRequest\x1a\x10.atoll.v1.Volume\x12V\n" +
 	"\x0fDiscardSegments\x12 .atoll.v1.DiscardSegmentsRequest\x1a!.atoll.v1.DiscardSegmentsResponse\x123\n" +
-	"\aAddDisk\x12\x18.atoll.v1.AddDiskRequest\x1a\x0e.atoll.v1.Node\x12D\n" +
+	"\aAddDisk\x12\x18.atoll.v1.AddDiskRequest\x1a\x0e.atoll.v1.Node\x12n\n" +
+	"\x17ListReplacementWarnings\x12(.atoll.v1.ListReplacementWarningsRequest\x1a).atoll.v1.ListReplacementWarningsResponse\x12D\n" +
 	"\tGetConfig\x12\x1a.atoll.v1.GetConfigRequest\x1a\x1b.atoll.v1.GetConfigResponse\x12D\n" +
 	"\tSetConfig\x12\x1a.atoll.v1.SetConfigRequest\x1a\x1b.atoll.v1.SetConfigResponse\x12A\n" +
 	"\bDiagnose\x12\x19.atoll.v1.DiagnoseRequest\x1a\x1a.atoll.v1.DiagnoseResponse\x12J\n" +
@@ -20031,7 +20279,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\tListTasks\x12\x1a.atoll.v1.ListTasksRequest\x1a\x1b.atoll.v1.ListTasksResponse\x123\n" +
 	"\aGetTask\x12\x18.atoll.v1.GetTaskRequest\x1a\x0e.atoll.v1.Task\x129\n" +
 	"\n" +
-	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xc7\t\n" +
+	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xa0\n" +
+	"\n" +
 	"\rRemoteService\x129\n" +
 	"\tAddRemote\x12\x1a.atoll.v1.AddRemoteRequest\x1a\x10.atoll.v1.Remote\x12J\n" +
 	"\vCheckRemote\x12\x1c.atoll.v1.CheckRemoteRequest\x1a\x1d.atoll.v1.CheckRemoteResponse\x12J\n" +
@@ -20039,7 +20288,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\rSetRemoteRate\x12\x1e.atoll.v1.SetRemoteRateRequest\x1a\x10.atoll.v1.Remote\x12M\n" +
 	"\fRemoveRemote\x12\x1d.atoll.v1.RemoveRemoteRequest\x1a\x1e.atoll.v1.RemoveRemoteResponse\x12D\n" +
 	"\fCopyToRemote\x12\x1d.atoll.v1.CopyToRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12L\n" +
-	"\x11SetRemoteSchedule\x12\".atoll.v1.SetRemoteScheduleRequest\x1a\x13.atoll.v1.CopyState\x12P\n" +
+	"\x11SetRemoteSchedule\x12\".atoll.v1.SetRemoteScheduleRequest\x1a\x13.atoll.v1.CopyState\x12W\n" +
+	"\x12ListExpiringCopies\x12#.atoll.v1.ListExpiringCopiesRequest\x1a\x1c.atoll.v1.ListCopiesResponse\x12P\n" +
 	"\rSetRemoteRule\x12\x1e.atoll.v1.SetRemoteRuleRequest\x1a\x1f.atoll.v1.SetRemoteRuleResponse\x12K\n" +
 	"\x10UpdateRemoteRule\x12!.atoll.v1.UpdateRemoteRuleRequest\x1a\x14.atoll.v1.RemoteRule\x12Y\n" +
 	"\x10RemoveRemoteRule\x12!.atoll.v1.RemoveRemoteRuleRequest\x1a\".atoll.v1.RemoveRemoteRuleResponse\x12V\n" +
@@ -20106,756 +20356,767 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 287)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 290)
 var file_atoll_proto_goTypes = []any{
-	(*DrainHostRequest)(nil),          // 0: atoll.v1.DrainHostRequest
-	(*DrainHostResponse)(nil),         // 1: atoll.v1.DrainHostResponse
-	(*StartMaintenanceRequest)(nil),   // 2: atoll.v1.StartMaintenanceRequest
-	(*StartMaintenanceResponse)(nil),  // 3: atoll.v1.StartMaintenanceResponse
-	(*EndMaintenanceRequest)(nil),     // 4: atoll.v1.EndMaintenanceRequest
-	(*EndMaintenanceResponse)(nil),    // 5: atoll.v1.EndMaintenanceResponse
-	(*HandOverMediaRequest)(nil),      // 6: atoll.v1.HandOverMediaRequest
-	(*HandOverMediaResponse)(nil),     // 7: atoll.v1.HandOverMediaResponse
-	(*Encryption)(nil),                // 8: atoll.v1.Encryption
-	(*GetEncryptionRequest)(nil),      // 9: atoll.v1.GetEncryptionRequest
-	(*GetEncryptionResponse)(nil),     // 10: atoll.v1.GetEncryptionResponse
-	(*PlaintextMedium)(nil),           // 11: atoll.v1.PlaintextMedium
-	(*RotateKeyRequest)(nil),          // 12: atoll.v1.RotateKeyRequest
-	(*RotateKeyResponse)(nil),         // 13: atoll.v1.RotateKeyResponse
-	(*ReloadKeysRequest)(nil),         // 14: atoll.v1.ReloadKeysRequest
-	(*ReloadKeysResponse)(nil),        // 15: atoll.v1.ReloadKeysResponse
-	(*EncryptVolumeRequest)(nil),      // 16: atoll.v1.EncryptVolumeRequest
-	(*ErrorDetail)(nil),               // 17: atoll.v1.ErrorDetail
-	(*GetStatusRequest)(nil),          // 18: atoll.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),         // 19: atoll.v1.GetStatusResponse
-	(*FinalizeUpgradeRequest)(nil),    // 20: atoll.v1.FinalizeUpgradeRequest
-	(*FinalizeUpgradeResponse)(nil),   // 21: atoll.v1.FinalizeUpgradeResponse
-	(*Problem)(nil),                   // 22: atoll.v1.Problem
-	(*Repair)(nil),                    // 23: atoll.v1.Repair
-	(*Scrub)(nil),                     // 24: atoll.v1.Scrub
-	(*KeptMedium)(nil),                // 25: atoll.v1.KeptMedium
-	(*ClassSpace)(nil),                // 26: atoll.v1.ClassSpace
-	(*Process)(nil),                   // 27: atoll.v1.Process
-	(*ListNodesRequest)(nil),          // 28: atoll.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),         // 29: atoll.v1.ListNodesResponse
-	(*Node)(nil),                      // 30: atoll.v1.Node
-	(*NodeMove)(nil),                  // 31: atoll.v1.NodeMove
-	(*SetNodeRequest)(nil),            // 32: atoll.v1.SetNodeRequest
-	(*AdoptSegmentsRequest)(nil),      // 33: atoll.v1.AdoptSegmentsRequest
-	(*DiscardSegmentsRequest)(nil),    // 34: atoll.v1.DiscardSegmentsRequest
-	(*DiscardSegmentsResponse)(nil),   // 35: atoll.v1.DiscardSegmentsResponse
-	(*ListLossesRequest)(nil),         // 36: atoll.v1.ListLossesRequest
-	(*ListLossesResponse)(nil),        // 37: atoll.v1.ListLossesResponse
-	(*Loss)(nil),                      // 38: atoll.v1.Loss
-	(*AddDiskRequest)(nil),            // 39: atoll.v1.AddDiskRequest
-	(*GetConfigRequest)(nil),          // 40: atoll.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),         // 41: atoll.v1.GetConfigResponse
-	(*Setting)(nil),                   // 42: atoll.v1.Setting
-	(*SetConfigRequest)(nil),          // 43: atoll.v1.SetConfigRequest
-	(*SetConfigResponse)(nil),         // 44: atoll.v1.SetConfigResponse
-	(*ParseQuantityRequest)(nil),      // 45: atoll.v1.ParseQuantityRequest
-	(*ParseQuantityResponse)(nil),     // 46: atoll.v1.ParseQuantityResponse
-	(*DiagnoseRequest)(nil),           // 47: atoll.v1.DiagnoseRequest
-	(*DiagnoseResponse)(nil),          // 48: atoll.v1.DiagnoseResponse
-	(*Finding)(nil),                   // 49: atoll.v1.Finding
-	(*CreateTokenRequest)(nil),        // 50: atoll.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),       // 51: atoll.v1.CreateTokenResponse
-	(*JoinRequest)(nil),               // 52: atoll.v1.JoinRequest
-	(*JoinResponse)(nil),              // 53: atoll.v1.JoinResponse
-	(*ListControllersRequest)(nil),    // 54: atoll.v1.ListControllersRequest
-	(*ListControllersResponse)(nil),   // 55: atoll.v1.ListControllersResponse
-	(*Controller)(nil),                // 56: atoll.v1.Controller
-	(*AddControllerRequest)(nil),      // 57: atoll.v1.AddControllerRequest
-	(*RemoveControllerRequest)(nil),   // 58: atoll.v1.RemoveControllerRequest
-	(*TakeOfficeRequest)(nil),         // 59: atoll.v1.TakeOfficeRequest
-	(*TakeOfficeResponse)(nil),        // 60: atoll.v1.TakeOfficeResponse
-	(*LeaveOfficeRequest)(nil),        // 61: atoll.v1.LeaveOfficeRequest
-	(*LeaveOfficeResponse)(nil),       // 62: atoll.v1.LeaveOfficeResponse
-	(*RenewCertificateRequest)(nil),   // 63: atoll.v1.RenewCertificateRequest
-	(*RenewCertificateResponse)(nil),  // 64: atoll.v1.RenewCertificateResponse
-	(*ListCertificatesRequest)(nil),   // 65: atoll.v1.ListCertificatesRequest
-	(*ListCertificatesResponse)(nil),  // 66: atoll.v1.ListCertificatesResponse
-	(*Authority)(nil),                 // 67: atoll.v1.Authority
-	(*ReplaceAuthorityRequest)(nil),   // 68: atoll.v1.ReplaceAuthorityRequest
-	(*ShareAuthorityRequest)(nil),     // 69: atoll.v1.ShareAuthorityRequest
-	(*ShareAuthorityResponse)(nil),    // 70: atoll.v1.ShareAuthorityResponse
-	(*Certificate)(nil),               // 71: atoll.v1.Certificate
-	(*RevokeCertificateRequest)(nil),  // 72: atoll.v1.RevokeCertificateRequest
-	(*ListTokensRequest)(nil),         // 73: atoll.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 74: atoll.v1.ListTokensResponse
-	(*Token)(nil),                     // 75: atoll.v1.Token
-	(*RevokeTokenRequest)(nil),        // 76: atoll.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 77: atoll.v1.RevokeTokenResponse
-	(*BackupClusterRequest)(nil),      // 78: atoll.v1.BackupClusterRequest
-	(*BackupClusterResponse)(nil),     // 79: atoll.v1.BackupClusterResponse
-	(*Event)(nil),                     // 80: atoll.v1.Event
-	(*ListEventsRequest)(nil),         // 81: atoll.v1.ListEventsRequest
-	(*GetLoadRequest)(nil),            // 82: atoll.v1.GetLoadRequest
-	(*GetLoadResponse)(nil),           // 83: atoll.v1.GetLoadResponse
-	(*MediumLoad)(nil),                // 84: atoll.v1.MediumLoad
-	(*OperationLoad)(nil),             // 85: atoll.v1.OperationLoad
-	(*NodeLoad)(nil),                  // 86: atoll.v1.NodeLoad
-	(*Volume)(nil),                    // 87: atoll.v1.Volume
-	(*Attachment)(nil),                // 88: atoll.v1.Attachment
-	(*AttachVolumeRequest)(nil),       // 89: atoll.v1.AttachVolumeRequest
-	(*AttachVolumeResponse)(nil),      // 90: atoll.v1.AttachVolumeResponse
-	(*FenceVolumeRequest)(nil),        // 91: atoll.v1.FenceVolumeRequest
-	(*FenceVolumeResponse)(nil),       // 92: atoll.v1.FenceVolumeResponse
-	(*FreezeVolumeRequest)(nil),       // 93: atoll.v1.FreezeVolumeRequest
-	(*FreezeVolumeResponse)(nil),      // 94: atoll.v1.FreezeVolumeResponse
-	(*ThawVolumeRequest)(nil),         // 95: atoll.v1.ThawVolumeRequest
-	(*ThawVolumeResponse)(nil),        // 96: atoll.v1.ThawVolumeResponse
-	(*WatchFreezeRequest)(nil),        // 97: atoll.v1.WatchFreezeRequest
-	(*WatchFreezeResponse)(nil),       // 98: atoll.v1.WatchFreezeResponse
-	(*CreateVolumeRequest)(nil),       // 99: atoll.v1.CreateVolumeRequest
-	(*SetRedundancyRequest)(nil),      // 100: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),      // 101: atoll.v1.RecoverVolumeRequest
-	(*MoveVolumeRequest)(nil),         // 102: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),        // 103: atoll.v1.ListVolumesRequest
-	(*CountMediaRequest)(nil),         // 104: atoll.v1.CountMediaRequest
-	(*CountMediaResponse)(nil),        // 105: atoll.v1.CountMediaResponse
-	(*ListVolumesResponse)(nil),       // 106: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),          // 107: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),       // 108: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),       // 109: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),      // 110: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),        // 111: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),       // 112: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                   // 113: atoll.v1.Version
-	(*CreateVersionRequest)(nil),      // 114: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),     // 115: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),          // 116: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),         // 117: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),        // 118: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),       // 119: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),      // 120: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),      // 121: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),      // 122: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),     // 123: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),     // 124: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),     // 125: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),    // 126: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),       // 127: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),            // 128: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),       // 129: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),      // 130: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                     // 131: atoll.v1.Child
-	(*DiffRequest)(nil),               // 132: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),              // 133: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                 // 134: atoll.v1.KeyChange
-	(*Extent)(nil),                    // 135: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),        // 136: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),       // 137: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),        // 138: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),       // 139: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),       // 140: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),        // 141: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),       // 142: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),         // 143: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),        // 144: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                     // 145: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),      // 146: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),    // 147: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),   // 148: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),      // 149: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),     // 150: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),           // 151: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),             // 152: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),        // 153: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),      // 154: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                    // 155: atoll.v1.Limits
-	(*Limit)(nil),                     // 156: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),           // 157: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                     // 158: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),          // 159: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                // 160: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),        // 161: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),          // 162: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),         // 163: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),       // 164: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),         // 165: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),        // 166: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                      // 167: atoll.v1.User
-	(*CreateUserRequest)(nil),         // 168: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),          // 169: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),         // 170: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),         // 171: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),       // 172: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),        // 173: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),       // 174: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),         // 175: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),        // 176: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                      // 177: atoll.v1.Task
-	(*ListTasksRequest)(nil),          // 178: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),         // 179: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),            // 180: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),         // 181: atoll.v1.CancelTaskRequest
-	(*Remote)(nil),                    // 182: atoll.v1.Remote
-	(*CopyState)(nil),                 // 183: atoll.v1.CopyState
-	(*RemoteSummary)(nil),             // 184: atoll.v1.RemoteSummary
-	(*Copy)(nil),                      // 185: atoll.v1.Copy
-	(*RemoteWork)(nil),                // 186: atoll.v1.RemoteWork
-	(*RemoteTasks)(nil),               // 187: atoll.v1.RemoteTasks
-	(*RestoredCluster)(nil),           // 188: atoll.v1.RestoredCluster
-	(*AddRemoteRequest)(nil),          // 189: atoll.v1.AddRemoteRequest
-	(*CheckRemoteRequest)(nil),        // 190: atoll.v1.CheckRemoteRequest
-	(*CheckRemoteResponse)(nil),       // 191: atoll.v1.CheckRemoteResponse
-	(*ListRemotesRequest)(nil),        // 192: atoll.v1.ListRemotesRequest
-	(*ListRemotesResponse)(nil),       // 193: atoll.v1.ListRemotesResponse
-	(*SetRemoteRateRequest)(nil),      // 194: atoll.v1.SetRemoteRateRequest
-	(*RemoveRemoteRequest)(nil),       // 195: atoll.v1.RemoveRemoteRequest
-	(*RemoveRemoteResponse)(nil),      // 196: atoll.v1.RemoveRemoteResponse
-	(*CopyToRemoteRequest)(nil),       // 197: atoll.v1.CopyToRemoteRequest
-	(*SetRemoteScheduleRequest)(nil),  // 198: atoll.v1.SetRemoteScheduleRequest
-	(*RemoteRule)(nil),                // 199: atoll.v1.RemoteRule
-	(*UnprotectedMedia)(nil),          // 200: atoll.v1.UnprotectedMedia
-	(*SetRemoteRuleRequest)(nil),      // 201: atoll.v1.SetRemoteRuleRequest
-	(*SetRemoteRuleResponse)(nil),     // 202: atoll.v1.SetRemoteRuleResponse
-	(*UpdateRemoteRuleRequest)(nil),   // 203: atoll.v1.UpdateRemoteRuleRequest
-	(*RemoveRemoteRuleRequest)(nil),   // 204: atoll.v1.RemoveRemoteRuleRequest
-	(*RemoveRemoteRuleResponse)(nil),  // 205: atoll.v1.RemoveRemoteRuleResponse
-	(*ListRemoteRulesRequest)(nil),    // 206: atoll.v1.ListRemoteRulesRequest
-	(*ListRemoteRulesResponse)(nil),   // 207: atoll.v1.ListRemoteRulesResponse
-	(*ListCopiesRequest)(nil),         // 208: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),        // 209: atoll.v1.ListCopiesResponse
-	(*RemoteScrub)(nil),               // 210: atoll.v1.RemoteScrub
-	(*SetRemoteScrubRequest)(nil),     // 211: atoll.v1.SetRemoteScrubRequest
-	(*RestoreLoss)(nil),               // 212: atoll.v1.RestoreLoss
-	(*LostRange)(nil),                 // 213: atoll.v1.LostRange
-	(*VerifyRemoteRequest)(nil),       // 214: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),  // 215: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),        // 216: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),              // 217: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 218: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 219: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 220: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 221: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 222: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 223: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 224: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 225: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 226: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 227: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 228: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 229: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 230: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 231: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 232: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 233: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 234: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 235: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 236: atoll.v1.Client
-	(*Mirror)(nil),                    // 237: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),       // 238: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),        // 239: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),       // 240: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),       // 241: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),         // 242: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),      // 243: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),       // 244: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),       // 245: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),      // 246: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),       // 247: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),      // 248: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),        // 249: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),       // 250: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),              // 251: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),              // 252: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),     // 253: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),    // 254: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),       // 255: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),      // 256: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 257: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 258: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 259: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 260: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 261: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 262: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 263: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 264: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 265: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 266: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 267: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 268: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 269: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 270: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 271: atoll.v1.AddNodeResponse
-	(*AccessKey)(nil),                 // 272: atoll.v1.AccessKey
-	(*CreateAccessKeyRequest)(nil),    // 273: atoll.v1.CreateAccessKeyRequest
-	(*CreateAccessKeyResponse)(nil),   // 274: atoll.v1.CreateAccessKeyResponse
-	(*ListAccessKeysRequest)(nil),     // 275: atoll.v1.ListAccessKeysRequest
-	(*ListAccessKeysResponse)(nil),    // 276: atoll.v1.ListAccessKeysResponse
-	(*RevokeAccessKeyRequest)(nil),    // 277: atoll.v1.RevokeAccessKeyRequest
-	nil,                               // 278: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 279: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 280: atoll.v1.Version.PropertiesEntry
-	nil,                               // 281: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 282: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 283: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 284: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 285: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 286: atoll.v1.MirrorMedium.PropertiesEntry
-	(*durationpb.Duration)(nil),       // 287: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),     // 288: google.protobuf.Timestamp
+	(*DrainHostRequest)(nil),                // 0: atoll.v1.DrainHostRequest
+	(*DrainHostResponse)(nil),               // 1: atoll.v1.DrainHostResponse
+	(*StartMaintenanceRequest)(nil),         // 2: atoll.v1.StartMaintenanceRequest
+	(*StartMaintenanceResponse)(nil),        // 3: atoll.v1.StartMaintenanceResponse
+	(*EndMaintenanceRequest)(nil),           // 4: atoll.v1.EndMaintenanceRequest
+	(*EndMaintenanceResponse)(nil),          // 5: atoll.v1.EndMaintenanceResponse
+	(*HandOverMediaRequest)(nil),            // 6: atoll.v1.HandOverMediaRequest
+	(*HandOverMediaResponse)(nil),           // 7: atoll.v1.HandOverMediaResponse
+	(*Encryption)(nil),                      // 8: atoll.v1.Encryption
+	(*GetEncryptionRequest)(nil),            // 9: atoll.v1.GetEncryptionRequest
+	(*GetEncryptionResponse)(nil),           // 10: atoll.v1.GetEncryptionResponse
+	(*PlaintextMedium)(nil),                 // 11: atoll.v1.PlaintextMedium
+	(*RotateKeyRequest)(nil),                // 12: atoll.v1.RotateKeyRequest
+	(*RotateKeyResponse)(nil),               // 13: atoll.v1.RotateKeyResponse
+	(*ReloadKeysRequest)(nil),               // 14: atoll.v1.ReloadKeysRequest
+	(*ReloadKeysResponse)(nil),              // 15: atoll.v1.ReloadKeysResponse
+	(*EncryptVolumeRequest)(nil),            // 16: atoll.v1.EncryptVolumeRequest
+	(*ErrorDetail)(nil),                     // 17: atoll.v1.ErrorDetail
+	(*GetStatusRequest)(nil),                // 18: atoll.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),               // 19: atoll.v1.GetStatusResponse
+	(*FinalizeUpgradeRequest)(nil),          // 20: atoll.v1.FinalizeUpgradeRequest
+	(*FinalizeUpgradeResponse)(nil),         // 21: atoll.v1.FinalizeUpgradeResponse
+	(*Problem)(nil),                         // 22: atoll.v1.Problem
+	(*Repair)(nil),                          // 23: atoll.v1.Repair
+	(*Scrub)(nil),                           // 24: atoll.v1.Scrub
+	(*KeptMedium)(nil),                      // 25: atoll.v1.KeptMedium
+	(*ClassSpace)(nil),                      // 26: atoll.v1.ClassSpace
+	(*Process)(nil),                         // 27: atoll.v1.Process
+	(*ListNodesRequest)(nil),                // 28: atoll.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),               // 29: atoll.v1.ListNodesResponse
+	(*Node)(nil),                            // 30: atoll.v1.Node
+	(*NodeMove)(nil),                        // 31: atoll.v1.NodeMove
+	(*SetNodeRequest)(nil),                  // 32: atoll.v1.SetNodeRequest
+	(*AdoptSegmentsRequest)(nil),            // 33: atoll.v1.AdoptSegmentsRequest
+	(*DiscardSegmentsRequest)(nil),          // 34: atoll.v1.DiscardSegmentsRequest
+	(*DiscardSegmentsResponse)(nil),         // 35: atoll.v1.DiscardSegmentsResponse
+	(*ListLossesRequest)(nil),               // 36: atoll.v1.ListLossesRequest
+	(*ListLossesResponse)(nil),              // 37: atoll.v1.ListLossesResponse
+	(*Loss)(nil),                            // 38: atoll.v1.Loss
+	(*AddDiskRequest)(nil),                  // 39: atoll.v1.AddDiskRequest
+	(*ListReplacementWarningsRequest)(nil),  // 40: atoll.v1.ListReplacementWarningsRequest
+	(*ListReplacementWarningsResponse)(nil), // 41: atoll.v1.ListReplacementWarningsResponse
+	(*GetConfigRequest)(nil),                // 42: atoll.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),               // 43: atoll.v1.GetConfigResponse
+	(*Setting)(nil),                         // 44: atoll.v1.Setting
+	(*SetConfigRequest)(nil),                // 45: atoll.v1.SetConfigRequest
+	(*SetConfigResponse)(nil),               // 46: atoll.v1.SetConfigResponse
+	(*ParseQuantityRequest)(nil),            // 47: atoll.v1.ParseQuantityRequest
+	(*ParseQuantityResponse)(nil),           // 48: atoll.v1.ParseQuantityResponse
+	(*DiagnoseRequest)(nil),                 // 49: atoll.v1.DiagnoseRequest
+	(*DiagnoseResponse)(nil),                // 50: atoll.v1.DiagnoseResponse
+	(*Finding)(nil),                         // 51: atoll.v1.Finding
+	(*CreateTokenRequest)(nil),              // 52: atoll.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),             // 53: atoll.v1.CreateTokenResponse
+	(*JoinRequest)(nil),                     // 54: atoll.v1.JoinRequest
+	(*JoinResponse)(nil),                    // 55: atoll.v1.JoinResponse
+	(*ListControllersRequest)(nil),          // 56: atoll.v1.ListControllersRequest
+	(*ListControllersResponse)(nil),         // 57: atoll.v1.ListControllersResponse
+	(*Controller)(nil),                      // 58: atoll.v1.Controller
+	(*AddControllerRequest)(nil),            // 59: atoll.v1.AddControllerRequest
+	(*RemoveControllerRequest)(nil),         // 60: atoll.v1.RemoveControllerRequest
+	(*TakeOfficeRequest)(nil),               // 61: atoll.v1.TakeOfficeRequest
+	(*TakeOfficeResponse)(nil),              // 62: atoll.v1.TakeOfficeResponse
+	(*LeaveOfficeRequest)(nil),              // 63: atoll.v1.LeaveOfficeRequest
+	(*LeaveOfficeResponse)(nil),             // 64: atoll.v1.LeaveOfficeResponse
+	(*RenewCertificateRequest)(nil),         // 65: atoll.v1.RenewCertificateRequest
+	(*RenewCertificateResponse)(nil),        // 66: atoll.v1.RenewCertificateResponse
+	(*ListCertificatesRequest)(nil),         // 67: atoll.v1.ListCertificatesRequest
+	(*ListCertificatesResponse)(nil),        // 68: atoll.v1.ListCertificatesResponse
+	(*Authority)(nil),                       // 69: atoll.v1.Authority
+	(*ReplaceAuthorityRequest)(nil),         // 70: atoll.v1.ReplaceAuthorityRequest
+	(*ShareAuthorityRequest)(nil),           // 71: atoll.v1.ShareAuthorityRequest
+	(*ShareAuthorityResponse)(nil),          // 72: atoll.v1.ShareAuthorityResponse
+	(*Certificate)(nil),                     // 73: atoll.v1.Certificate
+	(*RevokeCertificateRequest)(nil),        // 74: atoll.v1.RevokeCertificateRequest
+	(*ListTokensRequest)(nil),               // 75: atoll.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),              // 76: atoll.v1.ListTokensResponse
+	(*Token)(nil),                           // 77: atoll.v1.Token
+	(*RevokeTokenRequest)(nil),              // 78: atoll.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),             // 79: atoll.v1.RevokeTokenResponse
+	(*BackupClusterRequest)(nil),            // 80: atoll.v1.BackupClusterRequest
+	(*BackupClusterResponse)(nil),           // 81: atoll.v1.BackupClusterResponse
+	(*Event)(nil),                           // 82: atoll.v1.Event
+	(*ListEventsRequest)(nil),               // 83: atoll.v1.ListEventsRequest
+	(*GetLoadRequest)(nil),                  // 84: atoll.v1.GetLoadRequest
+	(*GetLoadResponse)(nil),                 // 85: atoll.v1.GetLoadResponse
+	(*MediumLoad)(nil),                      // 86: atoll.v1.MediumLoad
+	(*OperationLoad)(nil),                   // 87: atoll.v1.OperationLoad
+	(*NodeLoad)(nil),                        // 88: atoll.v1.NodeLoad
+	(*Volume)(nil),                          // 89: atoll.v1.Volume
+	(*Attachment)(nil),                      // 90: atoll.v1.Attachment
+	(*AttachVolumeRequest)(nil),             // 91: atoll.v1.AttachVolumeRequest
+	(*AttachVolumeResponse)(nil),            // 92: atoll.v1.AttachVolumeResponse
+	(*FenceVolumeRequest)(nil),              // 93: atoll.v1.FenceVolumeRequest
+	(*FenceVolumeResponse)(nil),             // 94: atoll.v1.FenceVolumeResponse
+	(*FreezeVolumeRequest)(nil),             // 95: atoll.v1.FreezeVolumeRequest
+	(*FreezeVolumeResponse)(nil),            // 96: atoll.v1.FreezeVolumeResponse
+	(*ThawVolumeRequest)(nil),               // 97: atoll.v1.ThawVolumeRequest
+	(*ThawVolumeResponse)(nil),              // 98: atoll.v1.ThawVolumeResponse
+	(*WatchFreezeRequest)(nil),              // 99: atoll.v1.WatchFreezeRequest
+	(*WatchFreezeResponse)(nil),             // 100: atoll.v1.WatchFreezeResponse
+	(*CreateVolumeRequest)(nil),             // 101: atoll.v1.CreateVolumeRequest
+	(*SetRedundancyRequest)(nil),            // 102: atoll.v1.SetRedundancyRequest
+	(*RecoverVolumeRequest)(nil),            // 103: atoll.v1.RecoverVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 104: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),              // 105: atoll.v1.ListVolumesRequest
+	(*CountMediaRequest)(nil),               // 106: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),              // 107: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),             // 108: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),                // 109: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),             // 110: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),             // 111: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),            // 112: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),              // 113: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),             // 114: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                         // 115: atoll.v1.Version
+	(*CreateVersionRequest)(nil),            // 116: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),           // 117: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),                // 118: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),               // 119: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),              // 120: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),             // 121: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),            // 122: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),            // 123: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),            // 124: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),           // 125: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),           // 126: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),           // 127: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),          // 128: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),             // 129: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),                  // 130: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),             // 131: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),            // 132: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                           // 133: atoll.v1.Child
+	(*DiffRequest)(nil),                     // 134: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),                    // 135: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                       // 136: atoll.v1.KeyChange
+	(*Extent)(nil),                          // 137: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),              // 138: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),             // 139: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),              // 140: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),             // 141: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),             // 142: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),              // 143: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),             // 144: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),               // 145: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),              // 146: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                           // 147: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),            // 148: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),          // 149: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),         // 150: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),            // 151: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),           // 152: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),                 // 153: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),                   // 154: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),              // 155: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),            // 156: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                          // 157: atoll.v1.Limits
+	(*Limit)(nil),                           // 158: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),                 // 159: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                           // 160: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),                // 161: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                      // 162: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),              // 163: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),                // 164: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),               // 165: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),             // 166: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),               // 167: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),              // 168: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                            // 169: atoll.v1.User
+	(*CreateUserRequest)(nil),               // 170: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),                // 171: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 172: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),               // 173: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),             // 174: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),              // 175: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),             // 176: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),               // 177: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),              // 178: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                            // 179: atoll.v1.Task
+	(*ListTasksRequest)(nil),                // 180: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),               // 181: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),                  // 182: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),               // 183: atoll.v1.CancelTaskRequest
+	(*Remote)(nil),                          // 184: atoll.v1.Remote
+	(*CopyState)(nil),                       // 185: atoll.v1.CopyState
+	(*RemoteSummary)(nil),                   // 186: atoll.v1.RemoteSummary
+	(*Copy)(nil),                            // 187: atoll.v1.Copy
+	(*RemoteWork)(nil),                      // 188: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),                     // 189: atoll.v1.RemoteTasks
+	(*RestoredCluster)(nil),                 // 190: atoll.v1.RestoredCluster
+	(*AddRemoteRequest)(nil),                // 191: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),              // 192: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),             // 193: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),              // 194: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),             // 195: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),            // 196: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),             // 197: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),            // 198: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),             // 199: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),        // 200: atoll.v1.SetRemoteScheduleRequest
+	(*RemoteRule)(nil),                      // 201: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),                // 202: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),            // 203: atoll.v1.SetRemoteRuleRequest
+	(*ListExpiringCopiesRequest)(nil),       // 204: atoll.v1.ListExpiringCopiesRequest
+	(*SetRemoteRuleResponse)(nil),           // 205: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),         // 206: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),         // 207: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),        // 208: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),          // 209: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),         // 210: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),               // 211: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),              // 212: atoll.v1.ListCopiesResponse
+	(*RemoteScrub)(nil),                     // 213: atoll.v1.RemoteScrub
+	(*SetRemoteScrubRequest)(nil),           // 214: atoll.v1.SetRemoteScrubRequest
+	(*RestoreLoss)(nil),                     // 215: atoll.v1.RestoreLoss
+	(*LostRange)(nil),                       // 216: atoll.v1.LostRange
+	(*VerifyRemoteRequest)(nil),             // 217: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),        // 218: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),              // 219: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),                    // 220: atoll.v1.MountRequest
+	(*MountInfo)(nil),                       // 221: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),                  // 222: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),                 // 223: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),               // 224: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),              // 225: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),               // 226: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),              // 227: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),                    // 228: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),               // 229: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),        // 230: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil),       // 231: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),              // 232: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),             // 233: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),          // 234: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),         // 235: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),                     // 236: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),              // 237: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),             // 238: atoll.v1.ListClientsResponse
+	(*Client)(nil),                          // 239: atoll.v1.Client
+	(*Mirror)(nil),                          // 240: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),             // 241: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),              // 242: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),             // 243: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),             // 244: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),               // 245: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),            // 246: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),             // 247: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),             // 248: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),            // 249: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),             // 250: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),            // 251: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),              // 252: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),             // 253: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),                    // 254: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),                    // 255: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),           // 256: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),          // 257: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),             // 258: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),            // 259: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),           // 260: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),          // 261: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),               // 262: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),              // 263: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),                   // 264: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),                 // 265: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),                // 266: atoll.v1.ListKeysResponse
+	(*Key)(nil),                             // 267: atoll.v1.Key
+	(*GetKeyRequest)(nil),                   // 268: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),                  // 269: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                      // 270: atoll.v1.KeyElement
+	(*InjectRequest)(nil),                   // 271: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),                  // 272: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),                  // 273: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),                 // 274: atoll.v1.AddNodeResponse
+	(*AccessKey)(nil),                       // 275: atoll.v1.AccessKey
+	(*CreateAccessKeyRequest)(nil),          // 276: atoll.v1.CreateAccessKeyRequest
+	(*CreateAccessKeyResponse)(nil),         // 277: atoll.v1.CreateAccessKeyResponse
+	(*ListAccessKeysRequest)(nil),           // 278: atoll.v1.ListAccessKeysRequest
+	(*ListAccessKeysResponse)(nil),          // 279: atoll.v1.ListAccessKeysResponse
+	(*RevokeAccessKeyRequest)(nil),          // 280: atoll.v1.RevokeAccessKeyRequest
+	nil,                                     // 281: atoll.v1.Volume.PropertiesEntry
+	nil,                                     // 282: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                                     // 283: atoll.v1.Version.PropertiesEntry
+	nil,                                     // 284: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                                     // 285: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                                     // 286: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                                     // 287: atoll.v1.Entry.PropertiesEntry
+	nil,                                     // 288: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                                     // 289: atoll.v1.MirrorMedium.PropertiesEntry
+	(*durationpb.Duration)(nil),             // 290: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),           // 291: google.protobuf.Timestamp
 }
 var file_atoll_proto_depIdxs = []int32{
-	287, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
-	288, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
+	290, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
+	291, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
 	8,   // 2: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	11,  // 3: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	27,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	288, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	291, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	23,  // 6: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	24,  // 7: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	25,  // 8: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	22,  // 9: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	8,   // 10: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
-	184, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	200, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	186, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	202, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	22,  // 13: atoll.v1.GetStatusResponse.causes:type_name -> atoll.v1.Problem
 	26,  // 14: atoll.v1.GetStatusResponse.classes:type_name -> atoll.v1.ClassSpace
 	22,  // 15: atoll.v1.Problem.consequences:type_name -> atoll.v1.Problem
-	287, // 16: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	288, // 17: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	288, // 18: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	290, // 16: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	291, // 17: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	291, // 18: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	30,  // 19: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	287, // 20: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	288, // 21: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	290, // 20: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	291, // 21: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	31,  // 22: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	38,  // 23: atoll.v1.ListLossesResponse.losses:type_name -> atoll.v1.Loss
-	42,  // 24: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	287, // 25: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
-	49,  // 26: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	287, // 27: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	288, // 28: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	56,  // 29: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	71,  // 30: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	67,  // 31: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	288, // 32: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	288, // 33: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	287, // 34: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	288, // 35: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	288, // 36: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	75,  // 37: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	288, // 38: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	288, // 39: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	288, // 40: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	288, // 41: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	288, // 42: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	84,  // 43: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	86,  // 44: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	85,  // 45: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	287, // 46: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	287, // 47: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	288, // 48: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	278, // 49: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	155, // 50: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	288, // 51: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	88,  // 52: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	183, // 53: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	287, // 54: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
-	288, // 55: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	88,  // 56: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	88,  // 57: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	279, // 58: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	155, // 59: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	287, // 60: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
-	287, // 61: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
-	87,  // 62: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	87,  // 63: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	288, // 64: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	288, // 65: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	280, // 66: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	281, // 67: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	113, // 68: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	114, // 69: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	113, // 70: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	113, // 71: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	113, // 72: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	113, // 73: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	282, // 74: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	131, // 75: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	135, // 76: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	134, // 77: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	283, // 78: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	288, // 79: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	284, // 80: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	145, // 81: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	285, // 82: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	156, // 83: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	156, // 84: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	156, // 85: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	156, // 86: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	156, // 87: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	156, // 88: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	155, // 89: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	288, // 90: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	288, // 91: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	288, // 92: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	288, // 93: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	160, // 94: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	288, // 95: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	288, // 96: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	167, // 97: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	287, // 98: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	288, // 99: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	288, // 100: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	288, // 101: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	186, // 102: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	177, // 103: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	210, // 104: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	288, // 105: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	288, // 106: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	288, // 107: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	287, // 108: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	183, // 109: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	288, // 110: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	288, // 111: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	212, // 112: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	44,  // 24: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	290, // 25: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	51,  // 26: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	290, // 27: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	291, // 28: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	58,  // 29: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	73,  // 30: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	69,  // 31: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	291, // 32: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	291, // 33: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	290, // 34: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	291, // 35: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	291, // 36: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	77,  // 37: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	291, // 38: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	291, // 39: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	291, // 40: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	291, // 41: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	291, // 42: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	86,  // 43: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	88,  // 44: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	87,  // 45: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	290, // 46: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	290, // 47: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	291, // 48: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	281, // 49: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	157, // 50: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	291, // 51: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	90,  // 52: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	185, // 53: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	290, // 54: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
+	291, // 55: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	90,  // 56: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	90,  // 57: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	282, // 58: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	157, // 59: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	290, // 60: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
+	290, // 61: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
+	89,  // 62: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	89,  // 63: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	291, // 64: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	291, // 65: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	283, // 66: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	284, // 67: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	115, // 68: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	116, // 69: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	115, // 70: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	115, // 71: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	115, // 72: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	115, // 73: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	285, // 74: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	133, // 75: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	137, // 76: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	136, // 77: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	286, // 78: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	291, // 79: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	287, // 80: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	147, // 81: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	288, // 82: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	158, // 83: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	158, // 84: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	158, // 85: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	158, // 86: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	158, // 87: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	158, // 88: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	157, // 89: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	291, // 90: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	291, // 91: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	291, // 92: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	291, // 93: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	162, // 94: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	291, // 95: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	291, // 96: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	169, // 97: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	290, // 98: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	291, // 99: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	291, // 100: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	291, // 101: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	188, // 102: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	179, // 103: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	213, // 104: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	291, // 105: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	291, // 106: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	291, // 107: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	290, // 108: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	185, // 109: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	291, // 110: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	291, // 111: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	215, // 112: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
 	17,  // 113: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	177, // 114: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	188, // 115: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	288, // 116: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	182, // 117: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	182, // 118: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	182, // 119: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	184, // 120: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	183, // 121: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	287, // 122: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	288, // 123: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	199, // 124: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	199, // 125: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	200, // 126: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	185, // 127: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	185, // 128: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	287, // 129: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	288, // 130: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	287, // 131: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	213, // 132: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	288, // 133: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	287, // 134: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	218, // 135: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	287, // 136: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	288, // 137: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	288, // 138: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	287, // 139: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	225, // 140: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	288, // 141: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	226, // 142: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	226, // 143: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	226, // 144: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	226, // 145: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	226, // 146: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	288, // 147: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	26,  // 148: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
-	22,  // 149: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	233, // 150: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	236, // 151: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	288, // 152: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	287, // 153: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	288, // 154: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	22,  // 155: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	287, // 156: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	237, // 157: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	287, // 158: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	237, // 159: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	287, // 160: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	251, // 161: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	252, // 162: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	286, // 163: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	287, // 164: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	288, // 165: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	252, // 166: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	135, // 167: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	261, // 168: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	288, // 169: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	264, // 170: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	288, // 171: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	264, // 172: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	267, // 173: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	288, // 174: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	267, // 175: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	287, // 176: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	288, // 177: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
-	288, // 178: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
-	287, // 179: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
-	272, // 180: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
-	272, // 181: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
-	18,  // 182: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	28,  // 183: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	32,  // 184: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	36,  // 185: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
-	33,  // 186: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
-	34,  // 187: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
-	39,  // 188: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	40,  // 189: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	43,  // 190: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
-	47,  // 191: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	50,  // 192: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	52,  // 193: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	45,  // 194: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	20,  // 195: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
-	0,   // 196: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
-	2,   // 197: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
-	4,   // 198: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
-	6,   // 199: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
-	54,  // 200: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	57,  // 201: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	58,  // 202: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	59,  // 203: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	61,  // 204: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	63,  // 205: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	65,  // 206: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	72,  // 207: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	68,  // 208: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	69,  // 209: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	73,  // 210: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	76,  // 211: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	78,  // 212: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	81,  // 213: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	82,  // 214: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	99,  // 215: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	103, // 216: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	107, // 217: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	104, // 218: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	108, // 219: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	109, // 220: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	111, // 221: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	100, // 222: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	101, // 223: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	102, // 224: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	89,  // 225: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	91,  // 226: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	93,  // 227: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	95,  // 228: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	97,  // 229: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	114, // 230: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	116, // 231: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	118, // 232: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	119, // 233: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	121, // 234: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	122, // 235: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	124, // 236: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	125, // 237: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	127, // 238: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	128, // 239: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	129, // 240: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	132, // 241: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	136, // 242: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	138, // 243: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	140, // 244: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	141, // 245: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	143, // 246: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	146, // 247: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	147, // 248: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	149, // 249: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	151, // 250: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	152, // 251: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	153, // 252: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	154, // 253: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	159, // 254: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	157, // 255: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	161, // 256: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	162, // 257: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	164, // 258: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	165, // 259: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	168, // 260: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	169, // 261: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	171, // 262: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	175, // 263: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	172, // 264: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	173, // 265: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	178, // 266: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	180, // 267: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	181, // 268: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	189, // 269: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	190, // 270: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	192, // 271: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	194, // 272: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	195, // 273: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	197, // 274: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	198, // 275: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	201, // 276: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	203, // 277: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	204, // 278: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	206, // 279: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	208, // 280: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	214, // 281: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	211, // 282: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	215, // 283: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	216, // 284: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	217, // 285: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	219, // 286: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	221, // 287: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	238, // 288: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	239, // 289: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	241, // 290: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	242, // 291: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	243, // 292: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	244, // 293: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	245, // 294: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	247, // 295: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	249, // 296: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	253, // 297: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	255, // 298: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	257, // 299: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	259, // 300: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	223, // 301: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	227, // 302: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	229, // 303: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	231, // 304: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	234, // 305: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	262, // 306: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	265, // 307: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	9,   // 308: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 309: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 310: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 311: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	268, // 312: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	270, // 313: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	273, // 314: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
-	275, // 315: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
-	277, // 316: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
-	19,  // 317: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	29,  // 318: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	30,  // 319: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	37,  // 320: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
-	87,  // 321: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
-	35,  // 322: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
-	30,  // 323: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	41,  // 324: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	44,  // 325: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
-	48,  // 326: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	51,  // 327: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	53,  // 328: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	46,  // 329: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 330: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	1,   // 331: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 332: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 333: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 334: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	55,  // 335: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	55,  // 336: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	55,  // 337: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	60,  // 338: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	62,  // 339: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	64,  // 340: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	66,  // 341: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	71,  // 342: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	66,  // 343: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	70,  // 344: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	74,  // 345: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	77,  // 346: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	79,  // 347: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	80,  // 348: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	83,  // 349: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	87,  // 350: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	106, // 351: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	87,  // 352: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	105, // 353: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	87,  // 354: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	110, // 355: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	112, // 356: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	87,  // 357: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	87,  // 358: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	87,  // 359: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	90,  // 360: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	92,  // 361: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	94,  // 362: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	96,  // 363: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	98,  // 364: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	115, // 365: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	117, // 366: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	115, // 367: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	120, // 368: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	113, // 369: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	123, // 370: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	113, // 371: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	126, // 372: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	87,  // 373: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	177, // 374: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	130, // 375: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	133, // 376: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	137, // 377: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	139, // 378: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	113, // 379: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	142, // 380: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	144, // 381: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	145, // 382: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	148, // 383: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	150, // 384: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	145, // 385: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	145, // 386: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	145, // 387: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	145, // 388: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	155, // 389: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	158, // 390: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	160, // 391: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	163, // 392: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	145, // 393: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	166, // 394: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	167, // 395: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	170, // 396: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	167, // 397: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	176, // 398: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	167, // 399: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	174, // 400: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	179, // 401: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	177, // 402: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	177, // 403: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	182, // 404: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	191, // 405: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	193, // 406: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	182, // 407: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	196, // 408: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	187, // 409: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	183, // 410: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	202, // 411: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	199, // 412: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	205, // 413: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	207, // 414: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	209, // 415: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	187, // 416: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	210, // 417: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	187, // 418: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	187, // 419: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	218, // 420: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	220, // 421: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	222, // 422: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	237, // 423: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	240, // 424: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	237, // 425: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	237, // 426: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	237, // 427: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	237, // 428: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	246, // 429: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	248, // 430: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	250, // 431: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	254, // 432: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	256, // 433: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	258, // 434: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	260, // 435: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	224, // 436: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	228, // 437: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	230, // 438: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	232, // 439: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	235, // 440: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	263, // 441: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	266, // 442: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	10,  // 443: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 444: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 445: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	177, // 446: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	269, // 447: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	271, // 448: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	274, // 449: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
-	276, // 450: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
-	272, // 451: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
-	317, // [317:452] is the sub-list for method output_type
-	182, // [182:317] is the sub-list for method input_type
-	182, // [182:182] is the sub-list for extension type_name
-	182, // [182:182] is the sub-list for extension extendee
-	0,   // [0:182] is the sub-list for field type_name
+	179, // 114: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	190, // 115: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	291, // 116: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	184, // 117: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	184, // 118: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	184, // 119: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	186, // 120: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	185, // 121: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	290, // 122: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	291, // 123: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	290, // 124: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
+	290, // 125: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
+	203, // 126: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
+	200, // 127: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
+	201, // 128: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	201, // 129: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	202, // 130: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	187, // 131: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	187, // 132: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	290, // 133: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	291, // 134: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	290, // 135: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	216, // 136: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	291, // 137: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	290, // 138: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	221, // 139: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	290, // 140: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	291, // 141: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	291, // 142: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	290, // 143: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	228, // 144: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	291, // 145: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	229, // 146: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	229, // 147: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	229, // 148: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	229, // 149: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	229, // 150: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	291, // 151: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	26,  // 152: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
+	22,  // 153: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	236, // 154: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	239, // 155: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	291, // 156: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	290, // 157: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	291, // 158: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	22,  // 159: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
+	290, // 160: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	240, // 161: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	290, // 162: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	240, // 163: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	290, // 164: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	254, // 165: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	255, // 166: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	289, // 167: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	290, // 168: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	291, // 169: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	255, // 170: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	137, // 171: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	264, // 172: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	291, // 173: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	267, // 174: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	291, // 175: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	267, // 176: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	270, // 177: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	291, // 178: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	270, // 179: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	290, // 180: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	291, // 181: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
+	291, // 182: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
+	290, // 183: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
+	275, // 184: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
+	275, // 185: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
+	18,  // 186: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	28,  // 187: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	32,  // 188: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	36,  // 189: atoll.v1.ClusterService.ListLosses:input_type -> atoll.v1.ListLossesRequest
+	33,  // 190: atoll.v1.ClusterService.AdoptSegments:input_type -> atoll.v1.AdoptSegmentsRequest
+	34,  // 191: atoll.v1.ClusterService.DiscardSegments:input_type -> atoll.v1.DiscardSegmentsRequest
+	39,  // 192: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	40,  // 193: atoll.v1.ClusterService.ListReplacementWarnings:input_type -> atoll.v1.ListReplacementWarningsRequest
+	42,  // 194: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	45,  // 195: atoll.v1.ClusterService.SetConfig:input_type -> atoll.v1.SetConfigRequest
+	49,  // 196: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	52,  // 197: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	54,  // 198: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	47,  // 199: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	20,  // 200: atoll.v1.ClusterService.FinalizeUpgrade:input_type -> atoll.v1.FinalizeUpgradeRequest
+	0,   // 201: atoll.v1.HostService.DrainHost:input_type -> atoll.v1.DrainHostRequest
+	2,   // 202: atoll.v1.HostService.StartMaintenance:input_type -> atoll.v1.StartMaintenanceRequest
+	4,   // 203: atoll.v1.HostService.EndMaintenance:input_type -> atoll.v1.EndMaintenanceRequest
+	6,   // 204: atoll.v1.HostService.HandOverMedia:input_type -> atoll.v1.HandOverMediaRequest
+	56,  // 205: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	59,  // 206: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	60,  // 207: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	61,  // 208: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	63,  // 209: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	65,  // 210: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	67,  // 211: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	74,  // 212: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	70,  // 213: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	71,  // 214: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	75,  // 215: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	78,  // 216: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	80,  // 217: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	83,  // 218: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	84,  // 219: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	101, // 220: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	105, // 221: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	109, // 222: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	106, // 223: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	110, // 224: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	111, // 225: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	113, // 226: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	102, // 227: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	103, // 228: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	104, // 229: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	91,  // 230: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	93,  // 231: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	95,  // 232: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	97,  // 233: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	99,  // 234: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	116, // 235: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	118, // 236: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	120, // 237: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	121, // 238: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	123, // 239: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	124, // 240: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	126, // 241: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	127, // 242: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	129, // 243: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	130, // 244: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	131, // 245: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	134, // 246: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	138, // 247: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	140, // 248: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	142, // 249: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	143, // 250: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	145, // 251: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	148, // 252: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	149, // 253: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	151, // 254: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	153, // 255: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	154, // 256: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	155, // 257: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	156, // 258: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	161, // 259: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	159, // 260: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	163, // 261: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	164, // 262: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	166, // 263: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	167, // 264: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	170, // 265: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	171, // 266: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	173, // 267: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	177, // 268: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	174, // 269: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	175, // 270: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	180, // 271: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	182, // 272: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	183, // 273: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	191, // 274: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	192, // 275: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	194, // 276: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	196, // 277: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	197, // 278: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	199, // 279: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	200, // 280: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	204, // 281: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
+	203, // 282: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	206, // 283: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	207, // 284: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	209, // 285: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	211, // 286: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	217, // 287: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	214, // 288: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	218, // 289: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	219, // 290: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	220, // 291: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	222, // 292: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	224, // 293: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	241, // 294: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	242, // 295: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	244, // 296: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	245, // 297: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	246, // 298: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	247, // 299: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	248, // 300: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	250, // 301: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	252, // 302: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	256, // 303: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	258, // 304: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	260, // 305: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	262, // 306: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	226, // 307: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	230, // 308: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	232, // 309: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	234, // 310: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	237, // 311: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	265, // 312: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	268, // 313: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	9,   // 314: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 315: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 316: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 317: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	271, // 318: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	273, // 319: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	276, // 320: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
+	278, // 321: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
+	280, // 322: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
+	19,  // 323: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	29,  // 324: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	30,  // 325: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	37,  // 326: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
+	89,  // 327: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
+	35,  // 328: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
+	30,  // 329: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	41,  // 330: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
+	43,  // 331: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	46,  // 332: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	50,  // 333: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	53,  // 334: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	55,  // 335: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	48,  // 336: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 337: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	1,   // 338: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 339: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 340: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 341: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	57,  // 342: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	57,  // 343: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	57,  // 344: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	62,  // 345: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	64,  // 346: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	66,  // 347: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	68,  // 348: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	73,  // 349: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	68,  // 350: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	72,  // 351: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	76,  // 352: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	79,  // 353: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	81,  // 354: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	82,  // 355: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	85,  // 356: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	89,  // 357: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	108, // 358: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	89,  // 359: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	107, // 360: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	89,  // 361: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	112, // 362: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	114, // 363: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	89,  // 364: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	89,  // 365: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	89,  // 366: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	92,  // 367: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	94,  // 368: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	96,  // 369: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	98,  // 370: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	100, // 371: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	117, // 372: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	119, // 373: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	117, // 374: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	122, // 375: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	115, // 376: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	125, // 377: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	115, // 378: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	128, // 379: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	89,  // 380: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	179, // 381: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	132, // 382: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	135, // 383: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	139, // 384: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	141, // 385: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	115, // 386: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	144, // 387: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	146, // 388: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	147, // 389: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	150, // 390: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	152, // 391: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	147, // 392: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	147, // 393: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	147, // 394: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	147, // 395: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	157, // 396: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	160, // 397: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	162, // 398: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	165, // 399: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	147, // 400: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	168, // 401: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	169, // 402: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	172, // 403: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	169, // 404: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	178, // 405: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	169, // 406: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	176, // 407: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	181, // 408: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	179, // 409: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	179, // 410: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	184, // 411: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	193, // 412: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	195, // 413: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	184, // 414: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	198, // 415: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	189, // 416: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	185, // 417: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	212, // 418: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
+	205, // 419: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	201, // 420: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	208, // 421: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	210, // 422: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	212, // 423: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	189, // 424: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	213, // 425: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	189, // 426: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	189, // 427: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	221, // 428: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	223, // 429: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	225, // 430: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	240, // 431: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	243, // 432: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	240, // 433: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	240, // 434: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	240, // 435: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	240, // 436: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	249, // 437: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	251, // 438: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	253, // 439: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	257, // 440: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	259, // 441: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	261, // 442: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	263, // 443: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	227, // 444: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	231, // 445: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	233, // 446: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	235, // 447: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	238, // 448: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	266, // 449: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	269, // 450: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	10,  // 451: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 452: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 453: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	179, // 454: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	272, // 455: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	274, // 456: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	277, // 457: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
+	279, // 458: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
+	275, // 459: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
+	323, // [323:460] is the sub-list for method output_type
+	186, // [186:323] is the sub-list for method input_type
+	186, // [186:186] is the sub-list for extension type_name
+	186, // [186:186] is the sub-list for extension extendee
+	0,   // [0:186] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -20864,22 +21125,22 @@ func file_atoll_proto_init() {
 		return
 	}
 	file_atoll_proto_msgTypes[32].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[45].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[87].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[100].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[121].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[145].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[171].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[203].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[211].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[232].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[47].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[89].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[102].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[123].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[147].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[173].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[206].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[214].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[235].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   287,
+			NumMessages:   290,
 			NumExtensions: 0,
 			NumServices:   16,
 		},

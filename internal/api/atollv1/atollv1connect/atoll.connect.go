@@ -95,6 +95,9 @@ const (
 	ClusterServiceDiscardSegmentsProcedure = "/atoll.v1.ClusterService/DiscardSegments"
 	// ClusterServiceAddDiskProcedure is the fully-qualified name of the ClusterService's AddDisk RPC.
 	ClusterServiceAddDiskProcedure = "/atoll.v1.ClusterService/AddDisk"
+	// ClusterServiceListReplacementWarningsProcedure is the fully-qualified name of the
+	// ClusterService's ListReplacementWarnings RPC.
+	ClusterServiceListReplacementWarningsProcedure = "/atoll.v1.ClusterService/ListReplacementWarnings"
 	// ClusterServiceGetConfigProcedure is the fully-qualified name of the ClusterService's GetConfig
 	// RPC.
 	ClusterServiceGetConfigProcedure = "/atoll.v1.ClusterService/GetConfig"
@@ -337,6 +340,9 @@ const (
 	// RemoteServiceSetRemoteScheduleProcedure is the fully-qualified name of the RemoteService's
 	// SetRemoteSchedule RPC.
 	RemoteServiceSetRemoteScheduleProcedure = "/atoll.v1.RemoteService/SetRemoteSchedule"
+	// RemoteServiceListExpiringCopiesProcedure is the fully-qualified name of the RemoteService's
+	// ListExpiringCopies RPC.
+	RemoteServiceListExpiringCopiesProcedure = "/atoll.v1.RemoteService/ListExpiringCopies"
 	// RemoteServiceSetRemoteRuleProcedure is the fully-qualified name of the RemoteService's
 	// SetRemoteRule RPC.
 	RemoteServiceSetRemoteRuleProcedure = "/atoll.v1.RemoteService/SetRemoteRule"
@@ -475,6 +481,8 @@ type ClusterServiceClient interface {
 	// AddDisk adds a directory to the answering server as a storage node, permanently.
 	// An empty directory is formatted, even if it held a node before.
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
+	// ListReplacementWarnings says why a directory of the answering server may be the wrong replacement for a node.
+	ListReplacementWarnings(context.Context, *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error)
 	// SetConfig overrides min-replicas, replica-timeout, repair-after, repair-rate or log-level
@@ -546,6 +554,12 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(clusterServiceMethods.ByName("AddDisk")),
 			connect.WithClientOptions(opts...),
 		),
+		listReplacementWarnings: connect.NewClient[atollv1.ListReplacementWarningsRequest, atollv1.ListReplacementWarningsResponse](
+			httpClient,
+			baseURL+ClusterServiceListReplacementWarningsProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("ListReplacementWarnings")),
+			connect.WithClientOptions(opts...),
+		),
 		getConfig: connect.NewClient[atollv1.GetConfigRequest, atollv1.GetConfigResponse](
 			httpClient,
 			baseURL+ClusterServiceGetConfigProcedure,
@@ -593,20 +607,21 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 
 // clusterServiceClient implements ClusterServiceClient.
 type clusterServiceClient struct {
-	getStatus       *connect.Client[atollv1.GetStatusRequest, atollv1.GetStatusResponse]
-	listNodes       *connect.Client[atollv1.ListNodesRequest, atollv1.ListNodesResponse]
-	setNode         *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
-	listLosses      *connect.Client[atollv1.ListLossesRequest, atollv1.ListLossesResponse]
-	adoptSegments   *connect.Client[atollv1.AdoptSegmentsRequest, atollv1.Volume]
-	discardSegments *connect.Client[atollv1.DiscardSegmentsRequest, atollv1.DiscardSegmentsResponse]
-	addDisk         *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
-	getConfig       *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
-	setConfig       *connect.Client[atollv1.SetConfigRequest, atollv1.SetConfigResponse]
-	diagnose        *connect.Client[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse]
-	createToken     *connect.Client[atollv1.CreateTokenRequest, atollv1.CreateTokenResponse]
-	join            *connect.Client[atollv1.JoinRequest, atollv1.JoinResponse]
-	parseQuantity   *connect.Client[atollv1.ParseQuantityRequest, atollv1.ParseQuantityResponse]
-	finalizeUpgrade *connect.Client[atollv1.FinalizeUpgradeRequest, atollv1.FinalizeUpgradeResponse]
+	getStatus               *connect.Client[atollv1.GetStatusRequest, atollv1.GetStatusResponse]
+	listNodes               *connect.Client[atollv1.ListNodesRequest, atollv1.ListNodesResponse]
+	setNode                 *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
+	listLosses              *connect.Client[atollv1.ListLossesRequest, atollv1.ListLossesResponse]
+	adoptSegments           *connect.Client[atollv1.AdoptSegmentsRequest, atollv1.Volume]
+	discardSegments         *connect.Client[atollv1.DiscardSegmentsRequest, atollv1.DiscardSegmentsResponse]
+	addDisk                 *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
+	listReplacementWarnings *connect.Client[atollv1.ListReplacementWarningsRequest, atollv1.ListReplacementWarningsResponse]
+	getConfig               *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
+	setConfig               *connect.Client[atollv1.SetConfigRequest, atollv1.SetConfigResponse]
+	diagnose                *connect.Client[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse]
+	createToken             *connect.Client[atollv1.CreateTokenRequest, atollv1.CreateTokenResponse]
+	join                    *connect.Client[atollv1.JoinRequest, atollv1.JoinResponse]
+	parseQuantity           *connect.Client[atollv1.ParseQuantityRequest, atollv1.ParseQuantityResponse]
+	finalizeUpgrade         *connect.Client[atollv1.FinalizeUpgradeRequest, atollv1.FinalizeUpgradeResponse]
 }
 
 // GetStatus calls atoll.v1.ClusterService.GetStatus.
@@ -666,6 +681,15 @@ func (c *clusterServiceClient) DiscardSegments(ctx context.Context, req *atollv1
 // AddDisk calls atoll.v1.ClusterService.AddDisk.
 func (c *clusterServiceClient) AddDisk(ctx context.Context, req *atollv1.AddDiskRequest) (*atollv1.Node, error) {
 	response, err := c.addDisk.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListReplacementWarnings calls atoll.v1.ClusterService.ListReplacementWarnings.
+func (c *clusterServiceClient) ListReplacementWarnings(ctx context.Context, req *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error) {
+	response, err := c.listReplacementWarnings.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -755,6 +779,8 @@ type ClusterServiceHandler interface {
 	// AddDisk adds a directory to the answering server as a storage node, permanently.
 	// An empty directory is formatted, even if it held a node before.
 	AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error)
+	// ListReplacementWarnings says why a directory of the answering server may be the wrong replacement for a node.
+	ListReplacementWarnings(context.Context, *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error)
 	// SetConfig overrides min-replicas, replica-timeout, repair-after, repair-rate or log-level
@@ -822,6 +848,12 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 		connect.WithSchema(clusterServiceMethods.ByName("AddDisk")),
 		connect.WithHandlerOptions(opts...),
 	)
+	clusterServiceListReplacementWarningsHandler := connect.NewUnaryHandlerSimple(
+		ClusterServiceListReplacementWarningsProcedure,
+		svc.ListReplacementWarnings,
+		connect.WithSchema(clusterServiceMethods.ByName("ListReplacementWarnings")),
+		connect.WithHandlerOptions(opts...),
+	)
 	clusterServiceGetConfigHandler := connect.NewUnaryHandlerSimple(
 		ClusterServiceGetConfigProcedure,
 		svc.GetConfig,
@@ -880,6 +912,8 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 			clusterServiceDiscardSegmentsHandler.ServeHTTP(w, r)
 		case ClusterServiceAddDiskProcedure:
 			clusterServiceAddDiskHandler.ServeHTTP(w, r)
+		case ClusterServiceListReplacementWarningsProcedure:
+			clusterServiceListReplacementWarningsHandler.ServeHTTP(w, r)
 		case ClusterServiceGetConfigProcedure:
 			clusterServiceGetConfigHandler.ServeHTTP(w, r)
 		case ClusterServiceSetConfigProcedure:
@@ -929,6 +963,10 @@ func (UnimplementedClusterServiceHandler) DiscardSegments(context.Context, *atol
 
 func (UnimplementedClusterServiceHandler) AddDisk(context.Context, *atollv1.AddDiskRequest) (*atollv1.Node, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.AddDisk is not implemented"))
+}
+
+func (UnimplementedClusterServiceHandler) ListReplacementWarnings(context.Context, *atollv1.ListReplacementWarningsRequest) (*atollv1.ListReplacementWarningsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.ListReplacementWarnings is not implemented"))
 }
 
 func (UnimplementedClusterServiceHandler) GetConfig(context.Context, *atollv1.GetConfigRequest) (*atollv1.GetConfigResponse, error) {
@@ -3663,7 +3701,9 @@ type RemoteServiceClient interface {
 	CopyToRemote(context.Context, *atollv1.CopyToRemoteRequest) (*atollv1.RemoteTasks, error)
 	// SetRemoteSchedule has the versions of a medium's schedule copied, or ends that.
 	SetRemoteSchedule(context.Context, *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error)
-	// SetRemoteRule adds a rule, or replaces the paths and the schedule of one.
+	// ListExpiringCopies lists the copies that would be deleted because a rule or remote schedules are set.
+	ListExpiringCopies(context.Context, *atollv1.ListExpiringCopiesRequest) (*atollv1.ListCopiesResponse, error)
+	// SetRemoteRule adds a rule, or replaces all settings of one.
 	SetRemoteRule(context.Context, *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error)
 	// UpdateRemoteRule pauses or resumes a rule, or has it copy its media now.
 	UpdateRemoteRule(context.Context, *atollv1.UpdateRemoteRuleRequest) (*atollv1.RemoteRule, error)
@@ -3736,6 +3776,12 @@ func NewRemoteServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(remoteServiceMethods.ByName("SetRemoteSchedule")),
 			connect.WithClientOptions(opts...),
 		),
+		listExpiringCopies: connect.NewClient[atollv1.ListExpiringCopiesRequest, atollv1.ListCopiesResponse](
+			httpClient,
+			baseURL+RemoteServiceListExpiringCopiesProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("ListExpiringCopies")),
+			connect.WithClientOptions(opts...),
+		),
 		setRemoteRule: connect.NewClient[atollv1.SetRemoteRuleRequest, atollv1.SetRemoteRuleResponse](
 			httpClient,
 			baseURL+RemoteServiceSetRemoteRuleProcedure,
@@ -3795,22 +3841,23 @@ func NewRemoteServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 
 // remoteServiceClient implements RemoteServiceClient.
 type remoteServiceClient struct {
-	addRemote         *connect.Client[atollv1.AddRemoteRequest, atollv1.Remote]
-	checkRemote       *connect.Client[atollv1.CheckRemoteRequest, atollv1.CheckRemoteResponse]
-	listRemotes       *connect.Client[atollv1.ListRemotesRequest, atollv1.ListRemotesResponse]
-	setRemoteRate     *connect.Client[atollv1.SetRemoteRateRequest, atollv1.Remote]
-	removeRemote      *connect.Client[atollv1.RemoveRemoteRequest, atollv1.RemoveRemoteResponse]
-	copyToRemote      *connect.Client[atollv1.CopyToRemoteRequest, atollv1.RemoteTasks]
-	setRemoteSchedule *connect.Client[atollv1.SetRemoteScheduleRequest, atollv1.CopyState]
-	setRemoteRule     *connect.Client[atollv1.SetRemoteRuleRequest, atollv1.SetRemoteRuleResponse]
-	updateRemoteRule  *connect.Client[atollv1.UpdateRemoteRuleRequest, atollv1.RemoteRule]
-	removeRemoteRule  *connect.Client[atollv1.RemoveRemoteRuleRequest, atollv1.RemoveRemoteRuleResponse]
-	listRemoteRules   *connect.Client[atollv1.ListRemoteRulesRequest, atollv1.ListRemoteRulesResponse]
-	listCopies        *connect.Client[atollv1.ListCopiesRequest, atollv1.ListCopiesResponse]
-	verifyRemote      *connect.Client[atollv1.VerifyRemoteRequest, atollv1.RemoteTasks]
-	setRemoteScrub    *connect.Client[atollv1.SetRemoteScrubRequest, atollv1.RemoteScrub]
-	restoreFromRemote *connect.Client[atollv1.RestoreFromRemoteRequest, atollv1.RemoteTasks]
-	pruneRemote       *connect.Client[atollv1.PruneRemoteRequest, atollv1.RemoteTasks]
+	addRemote          *connect.Client[atollv1.AddRemoteRequest, atollv1.Remote]
+	checkRemote        *connect.Client[atollv1.CheckRemoteRequest, atollv1.CheckRemoteResponse]
+	listRemotes        *connect.Client[atollv1.ListRemotesRequest, atollv1.ListRemotesResponse]
+	setRemoteRate      *connect.Client[atollv1.SetRemoteRateRequest, atollv1.Remote]
+	removeRemote       *connect.Client[atollv1.RemoveRemoteRequest, atollv1.RemoveRemoteResponse]
+	copyToRemote       *connect.Client[atollv1.CopyToRemoteRequest, atollv1.RemoteTasks]
+	setRemoteSchedule  *connect.Client[atollv1.SetRemoteScheduleRequest, atollv1.CopyState]
+	listExpiringCopies *connect.Client[atollv1.ListExpiringCopiesRequest, atollv1.ListCopiesResponse]
+	setRemoteRule      *connect.Client[atollv1.SetRemoteRuleRequest, atollv1.SetRemoteRuleResponse]
+	updateRemoteRule   *connect.Client[atollv1.UpdateRemoteRuleRequest, atollv1.RemoteRule]
+	removeRemoteRule   *connect.Client[atollv1.RemoveRemoteRuleRequest, atollv1.RemoveRemoteRuleResponse]
+	listRemoteRules    *connect.Client[atollv1.ListRemoteRulesRequest, atollv1.ListRemoteRulesResponse]
+	listCopies         *connect.Client[atollv1.ListCopiesRequest, atollv1.ListCopiesResponse]
+	verifyRemote       *connect.Client[atollv1.VerifyRemoteRequest, atollv1.RemoteTasks]
+	setRemoteScrub     *connect.Client[atollv1.SetRemoteScrubRequest, atollv1.RemoteScrub]
+	restoreFromRemote  *connect.Client[atollv1.RestoreFromRemoteRequest, atollv1.RemoteTasks]
+	pruneRemote        *connect.Client[atollv1.PruneRemoteRequest, atollv1.RemoteTasks]
 }
 
 // AddRemote calls atoll.v1.RemoteService.AddRemote.
@@ -3870,6 +3917,15 @@ func (c *remoteServiceClient) CopyToRemote(ctx context.Context, req *atollv1.Cop
 // SetRemoteSchedule calls atoll.v1.RemoteService.SetRemoteSchedule.
 func (c *remoteServiceClient) SetRemoteSchedule(ctx context.Context, req *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error) {
 	response, err := c.setRemoteSchedule.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListExpiringCopies calls atoll.v1.RemoteService.ListExpiringCopies.
+func (c *remoteServiceClient) ListExpiringCopies(ctx context.Context, req *atollv1.ListExpiringCopiesRequest) (*atollv1.ListCopiesResponse, error) {
+	response, err := c.listExpiringCopies.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -3975,7 +4031,9 @@ type RemoteServiceHandler interface {
 	CopyToRemote(context.Context, *atollv1.CopyToRemoteRequest) (*atollv1.RemoteTasks, error)
 	// SetRemoteSchedule has the versions of a medium's schedule copied, or ends that.
 	SetRemoteSchedule(context.Context, *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error)
-	// SetRemoteRule adds a rule, or replaces the paths and the schedule of one.
+	// ListExpiringCopies lists the copies that would be deleted because a rule or remote schedules are set.
+	ListExpiringCopies(context.Context, *atollv1.ListExpiringCopiesRequest) (*atollv1.ListCopiesResponse, error)
+	// SetRemoteRule adds a rule, or replaces all settings of one.
 	SetRemoteRule(context.Context, *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error)
 	// UpdateRemoteRule pauses or resumes a rule, or has it copy its media now.
 	UpdateRemoteRule(context.Context, *atollv1.UpdateRemoteRuleRequest) (*atollv1.RemoteRule, error)
@@ -4042,6 +4100,12 @@ func NewRemoteServiceHandler(svc RemoteServiceHandler, opts ...connect.HandlerOp
 		RemoteServiceSetRemoteScheduleProcedure,
 		svc.SetRemoteSchedule,
 		connect.WithSchema(remoteServiceMethods.ByName("SetRemoteSchedule")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceListExpiringCopiesHandler := connect.NewUnaryHandlerSimple(
+		RemoteServiceListExpiringCopiesProcedure,
+		svc.ListExpiringCopies,
+		connect.WithSchema(remoteServiceMethods.ByName("ListExpiringCopies")),
 		connect.WithHandlerOptions(opts...),
 	)
 	remoteServiceSetRemoteRuleHandler := connect.NewUnaryHandlerSimple(
@@ -4114,6 +4178,8 @@ func NewRemoteServiceHandler(svc RemoteServiceHandler, opts ...connect.HandlerOp
 			remoteServiceCopyToRemoteHandler.ServeHTTP(w, r)
 		case RemoteServiceSetRemoteScheduleProcedure:
 			remoteServiceSetRemoteScheduleHandler.ServeHTTP(w, r)
+		case RemoteServiceListExpiringCopiesProcedure:
+			remoteServiceListExpiringCopiesHandler.ServeHTTP(w, r)
 		case RemoteServiceSetRemoteRuleProcedure:
 			remoteServiceSetRemoteRuleHandler.ServeHTTP(w, r)
 		case RemoteServiceUpdateRemoteRuleProcedure:
@@ -4167,6 +4233,10 @@ func (UnimplementedRemoteServiceHandler) CopyToRemote(context.Context, *atollv1.
 
 func (UnimplementedRemoteServiceHandler) SetRemoteSchedule(context.Context, *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.SetRemoteSchedule is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) ListExpiringCopies(context.Context, *atollv1.ListExpiringCopiesRequest) (*atollv1.ListCopiesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.ListExpiringCopies is not implemented"))
 }
 
 func (UnimplementedRemoteServiceHandler) SetRemoteRule(context.Context, *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {

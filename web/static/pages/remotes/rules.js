@@ -5,6 +5,7 @@ import { h } from '../../lib/dom.js'
 import { atoll, plural } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
+import { parseSeconds } from '../../lib/quantity.js'
 import { Table } from '../../lib/table.js'
 import { toast } from '../../lib/toast.js'
 import { button, card, cardHead, pill, when } from '../../lib/widgets.js'
@@ -17,6 +18,10 @@ import { noteList } from './tasks.js'
  * @property {string} remote
  * @property {string} keep
  * @property {string[]} [paths]
+ * @property {string[]} [exclude]
+ * @property {string} [at]
+ * @property {string} [timeZone]
+ * @property {string} [keepDeleted] a duration in seconds, such as "3600s"
  * @property {boolean} [paused]
  * @property {number} [media]
  * @property {string} [last]
@@ -24,6 +29,32 @@ import { noteList } from './tasks.js'
  */
 
 /** @typedef {{rules?: Rule[], unprotected?: {count?: number, names?: string[]}}} RuleList */
+
+/**
+ * @param {string} text one name on each line
+ * @param {string[]} [known] these names keep their spaces
+ * @returns {string[]}
+ */
+const namesIn = (text, known) => text.split(/\r?\n/).map(line => known?.includes(line) ? line : line.trim()).filter(Boolean)
+
+/**
+ * Asks before a change deletes copies, and throws if the user declines.
+ * @param {object} rule a request to set the rule
+ */
+async function confirmDeletions(rule) {
+  /** @type {{copies?: Array<{name: string, version: string}>, omitted?: number}} */
+  const { copies = [], omitted = 0 } = await call('RemoteService/ListExpiringCopies', { rule })
+  if (copies.length === 0) return
+  const confirmed = await ask({
+    title: `Permanently delete ${plural(copies.length + omitted, 'copy', 'copies')}?`,
+    note: 'The changed rule no longer keeps them. They include:',
+    body: noteList(copies.slice(0, 10).map(copy => `${copy.name}@${copy.version}`)),
+    button: 'Delete',
+    danger: true,
+    run: () => {},
+  })
+  if (!confirmed) throw new UserError('The rule was not changed.')
+}
 
 /**
  * Adds a rule or, if the given one has a name, changes it.
@@ -42,16 +73,28 @@ function editRule(rule, remotes) {
         placeholder: 'all media', help: 'One name on each line. Leave it empty for all media, including future ones.',
       },
       { name: 'keep', label: 'Copies to keep', value: rule.keep ?? 'daily=30', help: 'Such as hourly=24,daily=30,monthly=12 or every=15m:8.' },
+      { name: 'at', label: 'Time of daily copies', value: rule.at, placeholder: '00:00', optional: true, advanced: true },
+      { name: 'timeZone', label: 'Time zone', value: rule.timeZone, placeholder: 'UTC', help: 'Such as Europe/Berlin.', optional: true, advanced: true },
+      { name: 'excluded', label: 'Leave out', type: 'textarea', value: rule.exclude?.join('\n'), optional: true, advanced: true },
+      {
+        name: 'deletedFor', label: 'Keep deleted media for', value: rule.keepDeleted, placeholder: 'no limit', help: 'A time such as 90d.',
+        optional: true, advanced: true,
+      },
     ],
-    run: async ({ name = rule.name, remote = rule.remote, lines, keep }) => {
+    run: async ({ name = rule.name, remote = rule.remote, lines, keep, at, timeZone, excluded, deletedFor }) => {
       /** @type {RuleList} */
       const { rules = [] } = await call('RemoteService/ListRemoteRules')
       // The server would replace the other rule, and the new retention could delete its copies.
       if (!rule.name && rules.some(other => other.name === name)) throw new UserError(`The rule ${name} exists already.`)
-      const paths = lines.split(/\r?\n/).map(line => rule.paths?.includes(line) ? line : line.trim()).filter(Boolean)
+      const paths = namesIn(lines, rule.paths)
+      const exclude = namesIn(excluded, rule.exclude)
       const all = paths.length === 0
-      const { notes } = await call('RemoteService/SetRemoteRule', { name, remote, paths, all, keep })
-      toast(`Saved the rule ${name}.`, atoll('remote rule set', [name, remote, ...all ? [] : paths], all && '--all', '--keep', keep))
+      const keepDeleted = deletedFor ? `${await parseSeconds(deletedFor)}s` : undefined
+      const request = { name, remote, paths, all, keep, exclude, at, timeZone, keepDeleted }
+      await confirmDeletions(request)
+      const { notes } = await call('RemoteService/SetRemoteRule', request)
+      toast(`Saved the rule ${name}.`, atoll('remote rule set', [name, remote, ...all ? [] : paths], all && '--all', '--keep', keep,
+        exclude.flatMap(path => ['--exclude', path]), at && ['--at', at], timeZone && ['--time-zone', timeZone], deletedFor && ['--keep-deleted', deletedFor]))
       if (notes) ask({ title: `Saved the rule ${name}`, body: noteList(notes) })
     },
   })
@@ -101,6 +144,7 @@ function ruleTable(refresh) {
         cell: rule => [
           rule.name,
           h('div', { class: 'soft' }, `Copies ${rule.paths?.join(', ') ?? 'all media'} to ${rule.remote}; keeps ${describeSchedule(rule.keep)}`),
+          rule.exclude && h('div', { class: 'soft' }, `Leaves out ${rule.exclude.join(', ')}`),
           h('div', { class: 'error' }, rule.error),
         ],
       },
