@@ -14,8 +14,8 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// onTerminal starts the program on a terminal of 80 columns. wait returns once all its output is in the buffer.
-func onTerminal(t *testing.T, env []string, args ...string) (cmd *exec.Cmd, output *syncBuffer, wait func()) {
+// openTerminal returns both ends of a terminal of 80 columns.
+func openTerminal(t *testing.T) (master, terminal *os.File) {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
 	must(t, err)
@@ -24,8 +24,15 @@ func onTerminal(t *testing.T, env []string, args ...string) (cmd *exec.Cmd, outp
 	must(t, unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: 80}))
 	number, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
 	must(t, err)
-	terminal, err := os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|syscall.O_NOCTTY, 0)
+	terminal, err = os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|syscall.O_NOCTTY, 0)
 	must(t, err)
+	return master, terminal
+}
+
+// onTerminal starts the program on a terminal. wait returns once all its output is in the buffer.
+func onTerminal(t *testing.T, env []string, args ...string) (cmd *exec.Cmd, output *syncBuffer, wait func()) {
+	t.Helper()
+	master, terminal := openTerminal(t)
 	defer terminal.Close()
 	cmd, output = exec.CommandContext(t.Context(), atollPath, args...), new(syncBuffer)
 	cmd.Env, cmd.Stdout, cmd.Stderr = env, terminal, terminal

@@ -16,6 +16,8 @@ type Trash struct {
 	Expires time.Time `json:"expires"`
 	Source  string    `json:"source,omitempty"`
 	Bytes   int64     `json:"bytes,omitempty"` // in its segments, one copy; 0: not known
+	// Protected says that the medium has a protected version, and so never expires.
+	Protected bool `json:"protected,omitempty"`
 }
 
 // TrashMedium takes a live medium, as it was read at m.Rev, out of the tree: its

@@ -257,7 +257,7 @@ func (m *Maker) Create(ctx context.Context, h rbdstream.Header, size int64) (tra
 	if err != nil {
 		return nil, err
 	}
-	s := &newStage{stageDisk{Image: m.Image, export: m.Name, urls: r.Urls, size: size}}
+	s := &newStage{stageDisk: stageDisk{Image: m.Image, export: m.Name, urls: r.Urls, size: size}}
 	if err := s.open(ctx); err != nil {
 		return nil, errors.Join(err, s.Abort(ctx))
 	}
@@ -265,12 +265,18 @@ func (m *Maker) Create(ctx context.Context, h rbdstream.Header, size int64) (tra
 }
 
 // newStage is a volume in the making.
-type newStage struct{ stageDisk }
+type newStage struct {
+	stageDisk
+	protected []string // These versions would keep Abort from removing the volume.
+}
 
 // Snapshot implements transfer.Stage.
 func (s *newStage) Snapshot(ctx context.Context, v transfer.Version) error {
 	if err := s.disk.Flush(ctx); err != nil {
 		return err
+	}
+	if v.Protected {
+		s.protected = append(s.protected, s.Name+"@"+KeptName(v.Name))
 	}
 	_, err := s.C.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{
 		Media: []string{s.Name}, Name: KeptName(v.Name), Protected: v.Protected, Properties: s.sizeProps()})
@@ -295,5 +301,8 @@ func (s *newStage) Commit(ctx context.Context, version *transfer.Version) error 
 
 // Abort implements transfer.Stage.
 func (s *newStage) Abort(ctx context.Context) error {
+	for _, name := range s.protected { // The removal reports a version that stays protected.
+		_, _ = s.C.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: name, Protected: new(false)})
+	}
 	return errors.Join(s.close(), removeVolume(ctx, s.C, s.Name))
 }

@@ -60,7 +60,7 @@ func (a *App) trashMove() *cobra.Command {
 
 // moved tells where a volume went and how it comes back.
 func (a *App) moved(name, id string, expires *timestamppb.Timestamp) {
-	until := ""
+	until := ", and stays there because it has a protected version"
 	if expires != nil {
 		until = ", kept until " + expires.AsTime().Local().Format("2006-01-02 15:04")
 	}
@@ -241,6 +241,9 @@ func (a *App) purge(ctx context.Context, c *api.Client, req *atollv1.PurgeTrashR
 			room = fmt.Sprintf(" (%s per replica)", a.Size(r.Bytes))
 		}
 		fmt.Fprintf(a.Out, "permanently removed %s%s\n", what, room)
+		if r.Protected > 0 {
+			fmt.Fprintf(a.Out, "kept %s with protected versions\n", plural(int(r.Protected), "medium", "media"))
+		}
 	})
 }
 

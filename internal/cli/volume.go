@@ -344,7 +344,8 @@ func (a *App) volumeRemove() *cobra.Command {
 		Long: `Move volumes and all their versions to the trash, from which "atoll trash
 restore" recovers them until they expire. With --now they are deleted
 permanently and their space is freed in the background; -n shows what would be
-removed. Clones are unaffected.
+removed. Clones are unaffected. A protected version prevents both expiry and
+permanent deletion.
 
 NAME@VERSION deletes one version, and --versions all that are not protected.
 Versions do not go to the trash. NAME@last is refused, because a repeated

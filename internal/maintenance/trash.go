@@ -8,6 +8,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/mediaset"
 )
 
 // scarce is the fraction of the raw space in use from which the trash is emptied before its time, and
@@ -24,6 +25,8 @@ const (
 type Scarcity struct {
 	since time.Time
 	late  host.Overdue[atoll.MediumID]
+	// protected has the times of removal of the media that have a protected version although their notes deny it.
+	protected map[atoll.MediumID]time.Time
 }
 
 // lasts records the current usage and reports whether media must be purged early.
@@ -38,15 +41,22 @@ func (c *Scarcity) lasts(now time.Time, used float64, deleting bool) bool {
 }
 
 // toPurge returns the expired media in the trash. If there are none and early is set, it returns the oldest.
+// It passes over media with protected versions.
 func (c *Scarcity) toPurge(all map[atoll.MediumID]catalog.Trash, now time.Time, early bool) []atoll.MediumID {
 	kept := make(map[atoll.MediumID]host.Span, len(all))
 	var oldest atoll.MediumID
+	stillProtected := map[atoll.MediumID]time.Time{}
 	for id, t := range all {
+		if removed, found := c.protected[id]; t.Protected || found && removed.Equal(t.Removed) {
+			stillProtected[id] = t.Removed
+			continue
+		}
 		kept[id] = host.Span{From: t.Removed, Until: t.Expires}
 		if oldest == 0 || t.Removed.Before(all[oldest].Removed) {
 			oldest = id
 		}
 	}
+	c.protected = stillProtected
 	purge := c.late.Pick(kept, now)
 	if len(purge) == 0 && oldest != 0 && early {
 		purge = append(purge, oldest)
@@ -71,7 +81,11 @@ func (w *Worker) ExpireTrash(ctx context.Context, now time.Time, c *Scarcity) er
 	early := c.lasts(now, used, deleting)
 	var errs []error
 	for _, id := range c.toPurge(all, now, early) {
-		m, err := w.cat.PurgeMedium(ctx, id)
+		m, err := w.volumes.Purge(ctx, id)
+		if errors.Is(err, mediaset.ErrProtected) {
+			c.protected[id] = all[id].Removed
+			continue
+		}
 		if err != nil {
 			if !errors.Is(err, atoll.ErrNotExist) {
 				errs = append(errs, err)

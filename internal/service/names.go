@@ -168,6 +168,11 @@ func (b *Backend) renameHere(ctx context.Context, rec catalog.Medium, r *atollv1
 			return nil, err
 		}
 		note := b.trashNote("rename", time.Time{})
+		if target, err := b.cat.MediumByName(ctx, r.To); err == nil {
+			if err := b.noteProtection(ctx, target, &note); err != nil {
+				return nil, err
+			}
+		}
 		o.Replace = &note
 	}
 	moved, old, err := b.renameCurrent(ctx, rec, r.To, o)

@@ -34,9 +34,27 @@ func (b *Backend) trashNote(source string, expires time.Time) catalog.Trash {
 func trashMessage(m catalog.Medium) *atollv1.TrashEntry {
 	return &atollv1.TrashEntry{
 		Id: m.ID.String(), Path: m.Name, Owner: m.Owner, SizeBytes: visibleSize(m), Removed: timestamppb.New(m.Trash.Removed),
-		Expires: timestamppb.New(m.Trash.Expires), Created: timestamppb.New(m.Created), Number: number(m), Kind: string(m.Kind),
-		Source: m.Trash.Source, Bytes: m.Trash.Bytes,
+		Expires: expiryOf(*m.Trash), Created: timestamppb.New(m.Created), Number: number(m), Kind: string(m.Kind),
+		Source: m.Trash.Source, Bytes: m.Trash.Bytes, Protected: m.Trash.Protected,
 	}
+}
+
+// expiryOf returns nil for a medium that does not expire.
+func expiryOf(note catalog.Trash) *timestamppb.Timestamp {
+	if note.Protected {
+		return nil
+	}
+	return timestamppb.New(note.Expires)
+}
+
+// noteProtection records whether a medium that goes to the trash has a protected version.
+func (b *Backend) noteProtection(ctx context.Context, rec catalog.Medium, note *catalog.Trash) error {
+	err := b.volumes.RefuseProtected(ctx, rec)
+	note.Protected = errors.Is(err, mediaset.ErrProtected)
+	if note.Protected {
+		return nil
+	}
+	return err
 }
 
 // unused closes a volume if it is open here, or returns ErrBusy if it is in use. It waits briefly,
@@ -67,8 +85,9 @@ func (b *Backend) unused(ctx context.Context, rec catalog.Medium) error {
 	}
 }
 
-// discard moves a volume that this server may deal with to the trash.
-func (b *Backend) discard(ctx context.Context, rec catalog.Medium, note catalog.Trash) (catalog.Medium, error) {
+// discard moves a volume that this server may deal with to the trash. If it is to be purged next, a
+// protected version keeps it out of there.
+func (b *Backend) discard(ctx context.Context, rec catalog.Medium, note catalog.Trash, toPurge bool) (catalog.Medium, error) {
 	if err := b.refuseInMirror(rec); err != nil {
 		return rec, err
 	}
@@ -81,6 +100,11 @@ func (b *Backend) discard(ctx context.Context, rec catalog.Medium, note catalog.
 		now, err := b.cat.Medium(ctx, rec.ID)
 		if err == nil && (now.State != catalog.MediumLive || now.Name != rec.Name) {
 			err = fmt.Errorf("volume %q: %w", rec.Name, atoll.ErrNotExist)
+		}
+		if err == nil && toPurge {
+			err = b.volumes.RefuseProtected(ctx, now)
+		} else if err == nil {
+			err = b.noteProtection(ctx, now, &note)
 		}
 		if err != nil {
 			return rec, err
@@ -102,7 +126,7 @@ func (b *Backend) moveToTrashHere(ctx context.Context, rec catalog.Medium, r *at
 	if r.Expires != nil {
 		expires = r.Expires.AsTime()
 	}
-	rec, err := b.discard(ctx, rec, b.trashNote(cmp.Or(r.Source, "user"), expires))
+	rec, err := b.discard(ctx, rec, b.trashNote(cmp.Or(r.Source, "user"), expires), false)
 	if err != nil {
 		return nil, err
 	}
@@ -116,6 +140,7 @@ func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 		return nil, fmt.Errorf("%s has the id %v, not %.32q: %w", naming.Called(rec), rec.ID, r.Id, atoll.ErrConflict)
 	}
 	out := &atollv1.DeleteVolumeResponse{Bytes: b.describe(rec).GetLogBytes()}
+	purge := r.Now || b.opts.TrashKeep == 0
 	if r.DryRun {
 		if err := cmp.Or(b.refuseInMirror(rec), export.RequireDetached(rec)); err != nil {
 			return nil, err
@@ -128,18 +153,21 @@ func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 			out.Bytes = b.describe(rec).GetLogBytes()
 			o.Release()
 		}
+		if purge {
+			return out, b.volumes.RefuseProtected(ctx, rec)
+		}
 		return out, nil
 	}
 	note := b.trashNote("user", time.Time{})
-	rec, err := b.discard(ctx, rec, note)
+	rec, err := b.discard(ctx, rec, note, purge)
 	if err != nil {
 		return nil, err
 	}
-	if r.Now || b.opts.TrashKeep == 0 {
+	if purge {
 		_, err := b.cat.PurgeMedium(ctx, rec.ID)
 		return out, err
 	}
-	out.TrashId, out.Expires = rec.ID.String(), timestamppb.New(rec.Trash.Expires)
+	out.TrashId, out.Expires = rec.ID.String(), expiryOf(*rec.Trash)
 	return out, nil
 }
 
@@ -267,7 +295,11 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 		if err := b.stopCheck(ctx, m); err != nil {
 			return nil, err
 		}
-		gone, err := b.cat.PurgeMedium(ctx, m.ID)
+		gone, err := b.volumes.Purge(ctx, m.ID)
+		if errors.Is(err, mediaset.ErrProtected) && r.Id == "" {
+			out.Protected++
+			continue
+		}
 		if errors.Is(err, atoll.ErrNotExist) {
 			continue // Somebody else was faster.
 		}

@@ -1,0 +1,67 @@
+package server
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/maintenance"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
+	"github.com/atollstore/atoll/internal/tiertest"
+)
+
+// A medium with a protected version can go to the trash, but nothing purges it.
+func TestProtectedVersionKeepsItsMedium(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testProtectedVersionKeepsItsMedium)
+}
+
+func testProtectedVersionKeepsItsMedium(t *testing.T) {
+	s := start(t, testConfig(t, testDir(t)), Options{})
+	defer mustStop(t, s)
+	b, ctx, must := s.control, t.Context(), clienttest.Succeeds(t)
+	protected := []string{"removed", "replaced", "unchecked"}
+	for _, name := range append(protected, "plain") {
+		create(t, s, name, "")
+		must(b.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{name}, Name: "gold", Protected: name != "plain"}))
+	}
+	for _, dryRun := range []bool{false, true} {
+		_, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "removed", Now: true, DryRun: dryRun})
+		if want(t, err, atoll.ErrBusy); !strings.Contains(err.Error(), "gold") {
+			t.Errorf("the refusal names no version: %v", err)
+		}
+	}
+	removed, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "removed"})
+	if err != nil || removed.Expires != nil {
+		t.Fatalf("%v, %v", removed, err)
+	}
+	must(b.Rename(ctx, &atollv1.RenameRequest{From: "plain", To: "replaced", Replace: true}))
+	must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "replaced"}))
+	id := clienttest.MediumID(t, s, "unchecked") // An older server moves it to the trash.
+	eventually(t, "it is closed", func() bool { return clienttest.CloseUnused(t, s, id) })
+	rec, err := s.cat.Medium(ctx, id)
+	must(nil, err)
+	must(s.cat.TrashMedium(ctx, rec, catalog.Trash{Expires: time.Now()}))
+
+	for _, trashID := range []string{removed.TrashId, id.String()} {
+		want(t, errorOf(b.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{Id: trashID})), atoll.ErrBusy)
+	}
+	purged, err := b.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true})
+	if err != nil || purged.Removed != 1 || purged.Protected != 3 {
+		t.Errorf("emptying the trash: %v, %v", purged, err)
+	}
+	var scarcity maintenance.Scarcity
+	for day := range 3 {
+		must(nil, s.worker.ExpireTrash(ctx, time.Now().AddDate(0, 0, 2+day), &scarcity))
+	}
+	for _, name := range protected {
+		must(b.RestoreTrash(ctx, &atollv1.RestoreTrashRequest{Path: name}))
+		must(b.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: name + "@gold", Protected: new(false)}))
+		must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: name, Now: true}))
+	}
+}
