@@ -67,6 +67,7 @@ func (l Listing) withRun(rule string, members map[string]bool, now time.Time) Li
 	for i, h := range l.media {
 		if members[h.source] {
 			next.ID, next.Medium, next.Time = nextRun, h.source, now
+			next.Meta.Marks = h.copies[len(h.copies)-1].Meta.Marks // The run keeps the same marked versions.
 			l.media[i].copies = append(slices.Clip(h.copies), next)
 		}
 	}

@@ -106,13 +106,17 @@ func TestCopiesOfDeletedMediaAgeOut(t *testing.T) {
 	v.ok(v.cat.PurgeMedium(ctx, v.media["purged"].ID))
 	list, err := v.store.ListingFor(ctx, v.cat)
 	v.ok(nil, err)
+	for i, h := range list.media {
+		marked := Copy{Meta: Metadata{Name: h.Name, Version: 3, Rule: "r", ForMark: true}}
+		list.media[i].copies = append(h.copies, marked)
+	}
 	for _, c := range []struct {
 		limit, after time.Duration
 		paused       bool
 		want         string
 	}{
 		{limit: time.Hour, after: 59 * time.Minute},
-		{limit: time.Hour, after: time.Hour, want: "purged@1"},
+		{limit: time.Hour, after: time.Hour, want: "purged@1 purged@3"},
 		{limit: time.Hour, after: time.Hour, paused: true},
 		{after: 9000 * time.Hour},
 	} {

@@ -191,8 +191,8 @@ func beingRead(st *catalog.State, id string) bool {
 	return false
 }
 
-// agedOut returns the scheduled copies of this cluster's media that are purged, and were removed longer ago than
-// the copy's rule keeps those.
+// agedOut returns the copies that rules have made of this cluster's purged media, if the medium was removed longer
+// ago than the rule's limit.
 func (l Listing) agedOut(ctx context.Context, cat *catalog.Catalog, rules []catalog.RemoteRule, now time.Time) (aged []Copy, _ error) {
 	limits := map[string]time.Duration{}
 	for _, r := range rules {
@@ -207,7 +207,7 @@ func (l Listing) agedOut(ctx context.Context, cat *catalog.Catalog, rules []cata
 		}
 		old := filter(h.copies, func(c Copy) bool {
 			limit := limits[c.Meta.Rule]
-			return c.Meta.Scheduled && limit > 0 && now.Sub(h.Time) >= limit
+			return (c.Meta.Scheduled || c.Meta.ForMark) && limit > 0 && now.Sub(h.Time) >= limit
 		})
 		if len(old) == 0 {
 			continue
