@@ -167,7 +167,10 @@ func (fs *FS) load(ctx context.Context) error {
 		p, err := fs.readFrame(ctx, region, magicTable, maxTable)
 		var t *tree
 		var generation uint64
-		if err == nil && p != nil {
+		if err != nil && !errors.Is(err, errTorn) {
+			return err
+		}
+		if p != nil {
 			t, generation, err = parseTable(p)
 		}
 		if err != nil && !errors.Is(err, atoll.ErrCorrupt) {
@@ -188,8 +191,12 @@ func (fs *FS) load(ctx context.Context) error {
 	return fs.redoAll(ctx)
 }
 
+// errTorn marks bytes that were read but are no frame, as a crash leaves them. A block that cannot
+// be read is different: it may hold a frame that was acknowledged.
+var errTorn = fmt.Errorf("no whole frame: %w", atoll.ErrCorrupt)
+
 // readFrame reads a frame; nil if there is none. One that was not written whole is
-// ErrCorrupt.
+// errTorn.
 func (fs *FS) readFrame(ctx context.Context, at int64, magic uint32, limit uint32) ([]byte, error) {
 	p := make([]byte, atoll.BlockSize)
 	if err := fs.vol.Read(ctx, p, at); err != nil {
@@ -200,7 +207,7 @@ func (fs *FS) readFrame(ctx context.Context, at int64, magic uint32, limit uint3
 		return nil, nil
 	}
 	if le.Uint32(p) != magic || n < frameSize || n > limit {
-		return nil, fmt.Errorf("read table of files at %d: %w", at, atoll.ErrCorrupt)
+		return nil, fmt.Errorf("read table of files at %d: %w", at, errTorn)
 	}
 	if n > atoll.BlockSize {
 		rest := make([]byte, (blocksOf(int(n))-1)*atoll.BlockSize)
@@ -218,7 +225,7 @@ func (fs *FS) redoAll(ctx context.Context) error {
 	j := &fs.journal
 	for {
 		p, err := fs.readFrame(ctx, j.at, magicOps, 2*opsBytes)
-		if errors.Is(err, atoll.ErrCorrupt) || err == nil && p == nil {
+		if errors.Is(err, errTorn) || err == nil && p == nil {
 			return nil
 		}
 		if err != nil {

@@ -1,6 +1,7 @@
 package pebblefs
 
 import (
+	"errors"
 	"io"
 	"sync"
 
@@ -35,6 +36,9 @@ func (s *sequential) ReadAt(p []byte, off int64) (int, error) {
 		}
 		s.at, s.have = off&^(atoll.BlockSize-1), nil
 		n, err := s.file.ReadAt(s.buf.Bytes(), s.at)
+		if errors.Is(err, atoll.ErrCorrupt) { // The damage may lie beyond what was asked for.
+			return s.file.ReadAt(p, off)
+		}
 		if err != nil && err != io.EOF {
 			return 0, err
 		}
