@@ -194,9 +194,6 @@ func (d *deviceDrill) round() {
 	d.start(primary)
 	d.heal()
 	move()
-	if os.Getenv("CHAOS_DEVICES") == "" && !tiertest.FullSize() {
-		servers = []*Server{primary}
-	}
 	for _, s := range servers {
 		d.through("a restart of "+s.Name, func() {
 			must(d.t, s.Stop())
