@@ -15,8 +15,9 @@ func TestConsoleOfThreeServers(t *testing.T) {
 	need(t, chromium)
 	needRoot(t)
 	c := &cluster{t: t}
-	for _, roles := range []string{"controller,node,gateway", "node,gateway", "node,gateway"} {
-		c.join(roles, "--disk", tempDir(t), "--disk-limit", "4G", "--replicas", "3", "--repair-after", "5s", "--repair-rate", "1M")
+	disks := []string{tempDir(t), tempDir(t), tempDir(t)}
+	for i, roles := range []string{"controller,node,gateway", "node,gateway", "node,gateway"} {
+		c.join(roles, "--disk", disks[i], "--disk-limit", "4G", "--replicas", "3", "--repair-after", "5s", "--repair-rate", "1M")
 	}
 	first, asked, doomed := c.all[0], c.all[1], c.all[2]
 	doomed.create("disk", "256M")
@@ -57,10 +58,10 @@ func TestConsoleOfThreeServers(t *testing.T) {
 
 	doomed.kill()
 	b.open("#nodes")
-	b.see("no server running", "Repair in progress", "Being replaced by", "which is lost", "copied")
+	b.see("no server running", "Repair in progress", "Being replaced by", "which is lost", "copied", disks[0], disks[2])
 	b.look("cluster-repair")
 	b.open("#medium/disk")
-	b.seeIn(".medium-health", "degraded", "host3", "receiving")
+	b.seeIn(".medium-health", "degraded", "host3", "receiving", disks[2])
 	b.look("cluster-replicas")
 	b.open("#")
 	b.see("Degraded", "Volume writes", "2 of 3 running", "nothing is lost")
@@ -78,8 +79,11 @@ func TestConsoleOfThreeServers(t *testing.T) {
 	b.logOut()
 	b.logInAsRoot()
 	b.open("#")
-	b.see("Critical", "no quorum", "serves no reads or writes", "Capacity, as last known")
+	b.see("Critical", "no quorum", "serves no reads or writes", "Capacity, as last known", "1 of 3 answering now: host2")
 	b.look("cluster-no-quorum")
+	b.open("#nodes")
+	b.see("does not answer", "silent")
+	b.look("cluster-no-quorum-nodes")
 	r := command(t, append(asked.env, "ATOLL_PASSWORD="+plainPassword), "", asked.program, "status", "--server", asked.api(), "--user", plainUser)
 	if r.code != 7 || !strings.Contains(r.err, "no quorum") || strings.Contains(r.err, "is the server running") {
 		t.Errorf("a user's status without a quorum: %d %s", r.code, r.err)

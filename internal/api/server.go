@@ -396,14 +396,14 @@ func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		}
 		if err := i.rights.Authorize(ctx, who, req.Any()); err != nil {
 			i.noted(ctx, req, nil, err)
-			return nil, toConnect(err)
+			return nil, i.failure(err)
 		}
 		resp, err := next(ctx, req)
 		if err == nil {
 			err = i.rights.Conceal(ctx, who, resp.Any())
 		}
 		if err != nil {
-			return nil, toConnect(err)
+			return nil, i.failure(err)
 		}
 		i.noted(ctx, req, resp.Any(), nil)
 		return resp, nil
@@ -418,7 +418,7 @@ func (i serverInterceptor) WrapStreamingHandler(next connect.StreamingHandlerFun
 	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
 		ctx, cancel := i.begin(ctx, conn.Spec(), conn.RequestHeader())
 		defer cancel()
-		return toConnect(next(ctx, &authorizedConn{conn, ctx, i.rights, CallerOf(ctx)}))
+		return i.failure(next(ctx, &authorizedConn{conn, ctx, i.rights, CallerOf(ctx)}))
 	}
 }
 

@@ -21,6 +21,7 @@ const (
 	DefectIncomplete   DefectCode = "medium-incomplete"   // Some of its segments lack replicas or shards.
 	DefectWeakParent   DefectCode = "clone-redundancy"    // A clone shares data that has less redundancy than it asks for.
 	DefectUnclaimed    DefectCode = "segments-unclaimed"  // Nodes hold segments of a medium that has no record.
+	DefectLost         DefectCode = "medium-lost"         // Some of its data was only on removed nodes. Detail is its MediumState.
 )
 
 // DefectKey identifies a defect.

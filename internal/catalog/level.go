@@ -81,6 +81,9 @@ const LevelWeakParent = 7
 // LevelStandbyKeys is the level from which a mirror brings access keys, which older servers would accept before its promotion.
 const LevelStandbyKeys = 7
 
+// LevelLostMedia is the level from which DefectLost is recorded, which older servers would never clear.
+const LevelLostMedia = 7
+
 // LevelPages is the newest level that has changed what the pages of a medium other than a bucket can hold. Copies and
 // mirrors ask no more of the cluster that receives them.
 const LevelPages = 5

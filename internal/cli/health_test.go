@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -28,7 +30,8 @@ func TestCheckCoversEveryKind(t *testing.T) {
 type cutOffServer struct{ fakeServer }
 
 func (*cutOffServer) Status(context.Context) (*atollv1.GetStatusResponse, error) {
-	return &atollv1.GetStatusResponse{Health: "critical", Stale: true, Problems: []*atollv1.Problem{{
+	servers := []*atollv1.Process{{Host: "h1", Answering: true, Reachable: proto.Bool(true)}, {Host: "h2", Reachable: proto.Bool(false)}, {Host: "h3"}}
+	return &atollv1.GetStatusResponse{Health: "critical", Stale: true, ServersTotal: 3, Processes: servers, Problems: []*atollv1.Problem{{
 		Severity: "critical", Text: strings.Repeat("no quorum ", 12), Fix: strings.Repeat("word ", 13) + `"atoll cluster restore"`,
 	}}}, nil
 }
@@ -40,6 +43,11 @@ func TestStatusWithoutQuorum(t *testing.T) {
 	code, out, _ := run(t, "status")
 	if code != client.ExitUnavailable || !strings.HasPrefix(out, "CRITICAL") || !strings.Contains(out, "\n      \"atoll cluster restore\"\n") || len(tooWide(out)) > 0 {
 		t.Errorf("exit code %d:\n%s", code, out)
+	}
+	for _, text := range []string{"1 of 3 answering now: h1\n", "h1, pid 0, up ", "h2, does not answer", "h3, ran before the quorum was lost"} {
+		if !strings.Contains(out, text) {
+			t.Errorf("status lacks %q:\n%s", text, out)
+		}
 	}
 }
 

@@ -33,6 +33,25 @@ func TestDrainProgress(t *testing.T) {
 	}
 }
 
+// twoHostsServer has a disk of its own, and knows one of another host.
+type twoHostsServer struct{ fakeServer }
+
+func (*twoHostsServer) Nodes(context.Context) ([]*atollv1.Node, error) {
+	return []*atollv1.Node{
+		{Id: 1, Condition: "up", Host: "h1", Path: "/mnt/a", Directory: "/mnt/a"},
+		{Id: 2, Condition: "up", Host: "h2", Address: "10.0.0.2:7401", Directory: "/mnt/b"},
+	}, nil
+}
+
+func TestDisksAreNamedByHostAndDirectory(t *testing.T) {
+	serveFake(t, &twoHostsServer{})
+	for args, text := range map[string]string{"node ls": "  h2    /mnt/b\n", "node info 2": " /mnt/b\n"} {
+		if _, out, _ := run(t, strings.Fields(args)...); !strings.Contains(out, text) {
+			t.Errorf("%s does not print %q:\n%s", args, text, out)
+		}
+	}
+}
+
 // lossyServer has a node without which two media lose data.
 type lossyServer struct {
 	fakeServer

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -38,7 +39,7 @@ comes back.`,
 				}
 			}
 			if lost && !yes {
-				ok, err := a.confirm("give up the data of node %d?", id)
+				ok, err := a.confirm("give up the data of %s?", a.nodeName(cmd, id))
 				if err != nil || !ok {
 					return err
 				}
@@ -63,6 +64,21 @@ comes back.`,
 	cmd.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only list the media that lose data with the node")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
 	return cmd
+}
+
+// nodeName names a node with its disk, or only by its number if the server does not say more.
+func (a *App) nodeName(cmd *cobra.Command, id uint32) string {
+	name := fmt.Sprint("node ", id)
+	_ = a.Call(cmd, func(ctx context.Context, c *api.Client) error { // The removal itself reports a failing server.
+		r, err := c.Cluster.ListNodes(ctx, &atollv1.ListNodesRequest{})
+		for _, n := range r.GetNodes() {
+			if n.Id == id && n.Directory != "" {
+				name += client.Printable(fmt.Sprintf(" (disk %s on %s)", n.Directory, n.Host))
+			}
+		}
+		return err
+	})
+	return name
 }
 
 // showLosses prints the media that lose data with a node, and returns their number.

@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -54,7 +56,7 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 		}
 	}
 	if s.Stale {
-		media = "as last known"
+		media = "no quorum"
 	}
 	fmt.Fprintf(a.Out, "%s   %s%s, %s\n", strings.ToUpper(s.Health), count(int(s.NodesTotal), "node"), down, media)
 	a.printProblems(s)
@@ -91,12 +93,14 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	for _, k := range s.Kept {
 		fmt.Fprintf(a.Out, "kept       %s\n", a.keptLine(k))
 	}
-	if running := fmt.Sprintf("%d of %d running", len(s.Processes), s.ServersTotal); s.ServersTotal > 1 && s.Stale {
-		a.Wrapped("servers    ", running+" before the quorum was lost")
-	} else if s.ServersTotal > 1 {
-		a.Wrapped("servers    ", running)
+	if s.ServersTotal > 1 {
+		a.Wrapped("servers    ", serversText(s))
 	}
 	for _, p := range s.Processes {
+		if s.Stale && !p.Answering && !p.GetReachable() {
+			a.Wrapped("server     ", absentServerText(p))
+			continue
+		}
 		mark := ""
 		if p.Answering {
 			mark = "   ← queried"
@@ -114,7 +118,7 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 		if p.S3 != "" {
 			fmt.Fprintf(a.Out, "           s3 %s\n", p.S3)
 		}
-		if p.Media > 0 {
+		if p.Media > 0 && !s.Stale {
 			fmt.Fprintf(a.Out, "           primary of %s, about %s/s\n", plural(int(p.Media), "open medium", "open media"), count(int(p.Work), "request"))
 		}
 	}
@@ -122,6 +126,32 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	if s.FormatLevel > 0 {
 		fmt.Fprintf(a.Out, "           format level %d\n", s.FormatLevel)
 	}
+}
+
+// serversText counts the servers that run. Without a quorum only an answer proves that.
+func serversText(s *atollv1.GetStatusResponse) string {
+	if !s.Stale {
+		return fmt.Sprintf("%d of %d running", len(s.Processes), s.ServersTotal)
+	}
+	var hosts []string
+	for _, p := range s.Processes {
+		if p.GetReachable() {
+			hosts = append(hosts, p.Host)
+		}
+	}
+	if len(hosts) == 0 { // An older server does not probe.
+		return fmt.Sprintf("%d of %d running before the quorum was lost", len(s.Processes), s.ServersTotal)
+	}
+	return fmt.Sprintf("%d of %d answering now: %s", len(hosts), s.ServersTotal, strings.Join(hosts, ", "))
+}
+
+// absentServerText describes a server that is not known to run, for a status without a quorum.
+func absentServerText(p *atollv1.Process) string {
+	state := "does not answer"
+	if p.Reachable == nil {
+		state = "ran before the quorum was lost"
+	}
+	return fmt.Sprintf("%s, %s, %s", p.Host, state, strings.Join(p.Roles, "+"))
 }
 
 // printProblems prints each cause with its consequences and its fix.
@@ -280,10 +310,7 @@ func (a *App) printNodes(nodes []*atollv1.Node) {
 		if d := n.AppendP99.AsDuration(); d > 0 {
 			p99 = d.Round(10 * time.Microsecond).String()
 		}
-		where := n.Path
-		if where == "" {
-			where = n.Address
-		}
+		where := cmp.Or(n.Directory, n.Path, n.Address) // An older server sends only the paths of its own disks.
 		rows = append(rows, []string{strconv.Itoa(int(n.Id)), n.Condition, a.Size(n.FreeBytes), used,
 			strconv.Itoa(int(n.Segments)), p99, strconv.FormatUint(n.Errors, 10), where})
 		if moving {
@@ -295,7 +322,20 @@ func (a *App) printNodes(nodes []*atollv1.Node) {
 	if moving {
 		headers = append(headers[:7:7], "REPAIR", "<WHERE")
 	}
-	a.Table(withClassColumn(nodes, headers, rows), rows)
+	a.Table(withHostColumn(nodes, withClassColumn(nodes, headers, rows), rows), rows)
+}
+
+// withHostColumn puts the hosts before the last column, unless all disks are the answering server's own.
+func withHostColumn(nodes []*atollv1.Node, headers []string, rows [][]string) []string {
+	elsewhere := func(n *atollv1.Node) bool { return n.Host != nodes[0].Host || n.Path == "" && n.State != "removed" }
+	if !slices.ContainsFunc(nodes, elsewhere) {
+		return headers
+	}
+	at := len(headers) - 1
+	for i, n := range nodes {
+		rows[i] = slices.Insert(rows[i], at, orDash(n.Host))
+	}
+	return slices.Insert(headers, at, "HOST")
 }
 
 // movesText tells what becomes of a node's copies.

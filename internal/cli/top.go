@@ -71,6 +71,7 @@ type volumeRate struct {
 type nodeRate struct {
 	ID        uint32        `json:"id"`
 	Host      string        `json:"host"`
+	Directory string        `json:"directory"`
 	Condition string        `json:"condition"`
 	Used      float64       `json:"usedPart"`
 	Free      int64         `json:"freeBytes"`
@@ -139,7 +140,7 @@ func rates(before, now *atollv1.GetLoadResponse) picture {
 		return cmp.Or(cmp.Compare(y.ReadBytes+y.WrittenBytes, x.ReadBytes+x.WrittenBytes), cmp.Compare(y.Reads+y.Writes, x.Reads+x.Writes), cmp.Compare(x.Name, y.Name))
 	})
 	for _, n := range now.Nodes {
-		r := nodeRate{ID: n.Id, Host: n.Host, Condition: n.Condition, Free: n.FreeBytes, Segments: n.Segments, Open: n.OpenSegments, P99: n.AppendP99.AsDuration()}
+		r := nodeRate{ID: n.Id, Host: n.Host, Directory: n.Directory, Condition: n.Condition, Free: n.FreeBytes, Segments: n.Segments, Open: n.OpenSegments, P99: n.AppendP99.AsDuration()}
 		if n.TotalBytes > 0 {
 			r.Used = 1 - float64(n.FreeBytes)/float64(n.TotalBytes)
 		}

@@ -96,8 +96,12 @@ func (h *judge) domains() {
 		}
 	}
 	for _, c := range sortedCodes(h.st) {
+		fix := fixApart
+		if p.limit(c.Data+c.Parity).host > c.Parity {
+			fix = fixHosts
+		}
 		if host, most := h.crowded(c); most > c.Parity {
-			h.add(degraded, "shards-on-one-host", fixHosts, "host %s holds up to %d shards of media with %v: its loss would make them unreadable",
+			h.add(degraded, "shards-on-one-host", fix, "host %s holds up to %d shards of media with %v: its loss would make them unreadable",
 				host, most, c).Object = "ec=" + c.String()
 		}
 	}
@@ -118,8 +122,7 @@ func (h *judge) spread(p *placer) {
 		}
 	}
 	if near > 0 {
-		h.add(degraded, "replicas-not-spread", `they are moved apart automatically while all nodes are reachable and have free space; "atoll node ls" shows the progress`,
-			"some data has replicas on one host or rack that belong on different ones")
+		h.add(degraded, "replicas-not-spread", fixApart, "some data has replicas on one host or rack that belong on different ones")
 	}
 }
 

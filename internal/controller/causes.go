@@ -23,6 +23,7 @@ type Cause struct {
 // It is a pure function.
 func Causes(st *catalog.State, problems []catalog.Problem, media *MediaCount) []Cause {
 	t := &tree{st: st, rest: slices.Clone(problems)}
+	t.losses()
 	t.servers()
 	t.disks()
 	t.waits()
@@ -89,7 +90,7 @@ func (t *tree) add(p catalog.Problem, unreadable ...atoll.NodeID) *Cause {
 // explain puts problems beneath c. Most need no fix but that of their cause.
 func (c *Cause) explain(problems ...catalog.Problem) {
 	for _, p := range problems {
-		if p.Code != string(catalog.DefectInDoubt) && p.Code != "class-missing" && p.Code != "below-min-replicas" {
+		if !hasCode(string(catalog.DefectInDoubt), string(catalog.DefectLost), "below-min-replicas")(p) {
 			p.Fix = ""
 		}
 		c.Consequences = append(c.Consequences, p)
@@ -323,7 +324,8 @@ func (t *tree) anySet(is func(catalog.Copyset) bool) bool {
 
 // consequenceOrder lists the problems that others can explain, each after those that can explain it.
 var consequenceOrder = []string{
-	"no-leader", "controller-cut-off", "node-full", "class-missing", "data-unreadable", "shards-unreadable", "no-writes", "too-few-nodes", "too-few-for-code",
+	"server-silent", "no-leader", "controller-cut-off", "node-full", "class-missing", "class-misplaced", "data-unreadable", "shards-unreadable",
+	"no-writes", "too-few-nodes", "too-few-for-code", "replicas-not-spread", "shards-on-one-host",
 	"replicas-missing", string(catalog.DefectInDoubt), "below-min-replicas", "medium-stalled", "medium-failed",
 }
 
@@ -337,11 +339,23 @@ func (t *tree) subordinate(code string) {
 		return
 	}
 	t.causes = slices.DeleteFunc(t.causes, func(c *Cause) bool {
-		if c.Code == code {
+		follows := c.Code == code && !t.lacksHardware(c.Problem)
+		if follows {
 			cause.explain(c.Problem)
 		}
-		return c.Code == code
+		return follows
 	})
+}
+
+// lacksHardware reports whether a problem would remain if all nodes came back, because the cluster
+// has too few disks or hosts.
+func (t *tree) lacksHardware(p catalog.Problem) bool {
+	if p.Code != "class-missing" {
+		return p.Fix == fixHosts
+	}
+	back := &judge{st: WithNodesBack(t.st)}
+	back.classes()
+	return slices.ContainsFunc(back.problems, func(q catalog.Problem) bool { return keyOf(q) == keyOf(p) })
 }
 
 // causeOf returns the cause that best explains the problems with a code, or nil.
@@ -372,18 +386,26 @@ func (t *tree) causeOf(code string) *Cause {
 	}
 	anyOutage := first(func(c *Cause) bool { return len(t.nodes[c]) > 0 })
 	switch code {
+	case "server-silent":
+		return with("catalog-no-quorum")
 	case "no-leader":
 		return with("catalog-no-quorum", "server-down")
 	case "controller-cut-off":
 		return with("link-broken")
 	case nodeFull.code:
 		return with("class-full")
+	case "class-misplaced":
+		return cmp.Or(with("class-missing", "class-full"), anyOutage)
+	case "replicas-not-spread": // Writes and repair use the hosts that are left.
+		return cmp.Or(anyOutage, with("link-broken"))
+	case "shards-on-one-host":
+		return cmp.Or(with("replicas-not-spread"), anyOutage)
 	case "data-unreadable", "shards-unreadable":
-		return outage(func(set catalog.Copyset) bool { return readableMembers(t.st, set) < needs(t.st, set) })
+		return cmp.Or(outage(func(set catalog.Copyset) bool { return readableMembers(t.st, set) < needs(t.st, set) }), with("data-lost"))
 	case "no-writes", "too-few-nodes", "too-few-for-code", "below-min-replicas":
 		return cmp.Or(anyOutage, with(nodeReadOnly.code, nodeFull.code), with(nodeDraining.code))
 	case "replicas-missing":
-		return cmp.Or(outage(func(catalog.Copyset) bool { return true }), anyOutage, with("repair-stalled"), with(nodeReadOnly.code, "no-writes", "too-few-nodes"))
+		return cmp.Or(outage(func(catalog.Copyset) bool { return true }), anyOutage, with("repair-stalled"), with(nodeReadOnly.code, "no-writes", "too-few-nodes"), with("data-lost"))
 	case "class-missing", string(catalog.DefectInDoubt):
 		return anyOutage
 	default: // A medium can also fail by itself, so a loss of redundancy alone does not explain it.

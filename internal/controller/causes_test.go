@@ -169,6 +169,87 @@ func TestCauses(t *testing.T) {
 	}
 }
 
+// twoDisksEach gives each of three servers a second disk, nodes 4 to 6. The first disks have the class ssd.
+func twoDisksEach(st *catalog.State) {
+	for id := atoll.NodeID(1); id <= 3; id++ {
+		n := st.Nodes[id]
+		n.ID, n.Path, n.Label = id+3, "/mnt/b", "hdd"
+		st.Nodes[n.ID] = n
+		change(st, id, func(n *catalog.Node) { n.Label = "ssd" })
+	}
+	st.Classes = map[catalog.ClassNeed]bool{{Class: "ssd", Nodes: 3}: true}
+}
+
+// Without a host, writes put two replicas on one of the others, and on the wrong class. That is no problem of
+// its own and needs no hardware, also while it is undone after the host's return.
+func TestAbsentServerIsOneCause(t *testing.T) {
+	improvised := func(st *catalog.State) {
+		st.Copysets[2] = catalog.Copyset{ID: 2, Nodes: []atoll.NodeID{1, 2, 4}, Class: "ssd"}
+	}
+	inMaintenance := func(st *catalog.State) { st.Maintenance = catalog.Maintenance{"h3": noon} }
+	needsFourSSDs := func(st *catalog.State) { st.Classes[catalog.ClassNeed{Class: "ssd", Nodes: 4}] = true }
+	lacksSSD := func(st *catalog.State) { change(st, 2, func(n *catalog.Node) { n.Label = "hdd" }) }
+	wideCode := func(st *catalog.State) {
+		st.Codes = map[catalog.Code]bool{{Data: 3, Parity: 1}: true}
+		set(st, 3, 1, 2, 3, 4)
+	}
+	for _, c := range []struct {
+		name     string
+		edits    []edit
+		want     string
+		hardware bool
+	}{
+		{"down", []edit{serverDies(3), diskDies(6)}, "server-down", false},
+		{"in maintenance", []edit{serverDies(3), diskDies(6), inMaintenance}, "server-down", false},
+		{"back", nil, "replicas-not-spread class-misplaced", false},
+		{"down, and a class was short before", []edit{serverDies(3), diskDies(6), lacksSSD}, "server-down class-missing", true},
+		{"back, and a class is short", []edit{needsFourSSDs}, "replicas-not-spread class-missing", true},
+		{"down, and a code is too wide", []edit{serverDies(3), diskDies(6), wideCode}, "server-down shards-on-one-host", true},
+	} {
+		st := edited(edited(servers(3), twoDisksEach, coded, improvised), c.edits...)
+		causes := Causes(st, Health(st).Problems, nil)
+		var got []string
+		for _, cause := range causes {
+			got = append(got, cause.Code)
+		}
+		text := fmt.Sprint(causes)
+		if hardware := strings.Contains(text, "join a server") || strings.Contains(text, "add a disk"); strings.Join(got, " ") != c.want || hardware != c.hardware {
+			t.Errorf("%s: want %s, got %s", c.name, c.want, text)
+		}
+	}
+}
+
+// A medium that has lost data is in doubt only if a forced recovery can still open it.
+func TestLostMediumIsOneCause(t *testing.T) {
+	for forcible, want := range map[bool]int{false: 1, true: 2} {
+		st := servers(6)
+		st.Defects[catalog.DefectKey{Medium: 1, Code: catalog.DefectLost}] = catalog.Defect{Name: "m"}
+		st.Defects[catalog.DefectKey{Medium: 1, Code: catalog.DefectInDoubt}] = catalog.Defect{Name: "m", Forcible: forcible}
+		for id := atoll.NodeID(1); id <= 3; id++ {
+			change(st, id, func(n *catalog.Node) { n.State = catalog.NodeRemoved })
+		}
+		causes := Causes(st, Health(st, failedMedium).Problems, nil)
+		if text := fmt.Sprint(causes); len(causes) != want || causes[0].Code != "data-lost" || strings.Contains(text, "start the servers") {
+			t.Errorf("forcible %v: %s", forcible, text)
+		}
+	}
+}
+
+// A medium in doubt does not wait for nodes that were removed.
+func TestNoAdviceToStartRemovedNodes(t *testing.T) {
+	st := servers(4)
+	st.Defects[catalog.DefectKey{Medium: 1, Code: catalog.DefectInDoubt}] = catalog.Defect{Name: "m", Forcible: true}
+	change(st, 2, func(n *catalog.Node) { n.State = catalog.NodeRemoved })
+	for _, othersDown := range []bool{false, true} {
+		if othersDown {
+			down(st, 3, 0)
+		}
+		if fix := DefectsOf(st, 1)[0].Fix; strings.Contains(fix, "start the servers") != othersDown || !strings.Contains(fix, "atoll volume recover m") {
+			t.Errorf("with others down %v: %s", othersDown, fix)
+		}
+	}
+}
+
 // The fix for a dead server has a command for each of its roles, and the count covers idle media.
 func TestDeadServer(t *testing.T) {
 	st := edited(servers(3), serverDies(3), controllerMissed(3), defective(catalog.DefectIncomplete, 1, 2))

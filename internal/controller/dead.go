@@ -76,10 +76,8 @@ func fixUnreadable(st *catalog.State, sets []catalog.Copyset) string {
 
 // fixShort returns the advice for data that lacks replicas.
 func fixShort(st *catalog.State) string {
-	for _, set := range st.Copysets {
-		if lostByRemoval(st, set) {
-			return `repair cannot restore data that was only on removed nodes; "atoll node ls" shows its progress for the rest`
-		}
+	if len(LostCopysets(st)) > 0 {
+		return `repair cannot restore data that was only on removed nodes; "atoll node ls" shows its progress for the rest`
 	}
 	return fixWait
 }

@@ -31,7 +31,7 @@ func (h *judge) defects() {
 		}
 		var last catalog.Problem
 		for _, k := range keys[:min(n, namedDefects)] {
-			last = defectProblem(code, h.st.Defects[k])
+			last = defectProblem(h.st, k, h.st.Defects[k])
 			h.problems = append(h.problems, last)
 		}
 		if more := n - namedDefects; more > 0 {
@@ -49,7 +49,7 @@ func (h *judge) defects() {
 func DefectsOf(st *catalog.State, id atoll.MediumID) (out []catalog.Problem) {
 	for key, d := range st.Defects {
 		if key.Medium == id {
-			out = append(out, defectProblem(key.Code, d))
+			out = append(out, defectProblem(st, key, d))
 		}
 	}
 	slices.SortFunc(out, func(a, b catalog.Problem) int { return cmp.Compare(a.Code, b.Code) })
@@ -57,7 +57,8 @@ func DefectsOf(st *catalog.State, id atoll.MediumID) (out []catalog.Problem) {
 }
 
 // defectProblem describes a defect as a problem, with its severity and fix.
-func defectProblem(code catalog.DefectCode, d catalog.Defect) catalog.Problem {
+func defectProblem(st *catalog.State, key catalog.DefectKey, d catalog.Defect) catalog.Problem {
+	code := key.Code
 	p := catalog.Problem{Code: string(code), Severity: degraded, Object: d.Name, Private: true}
 	name, verify := fmt.Sprintf("%q", d.Name), fmt.Sprintf(`"atoll verify %s"`, catalog.Operand(d.Name))
 	if d.Removed {
@@ -67,6 +68,10 @@ func defectProblem(code catalog.DefectCode, d catalog.Defect) catalog.Problem {
 	case catalog.DefectDamaged:
 		p.Severity, p.Text = critical, name+" has damage that no replica could repair"
 		p.Fix = "bring all nodes up and run " + verify + "; if it stays, restore the data from a backup and remove the medium"
+	case catalog.DefectLost:
+		p.Severity = critical
+		p.Text, p.Fix = describeLoss(key.Medium, d)
+		return p
 	case catalog.DefectInconsistent:
 		p.Text, p.Fix = name+" failed a check", verify+" repairs what it can"
 	case catalog.DefectRepaired:
@@ -79,8 +84,12 @@ func defectProblem(code catalog.DefectCode, d catalog.Defect) catalog.Problem {
 			return p
 		}
 		p.Fix = `start the servers of the missing nodes ("atoll node ls")`
-		if d.Forcible && !d.Removed {
-			p.Fix += fmt.Sprintf(`; if none can come back: "atoll volume recover %s"`, catalog.Operand(d.Name))
+		force := fmt.Sprintf(`"atoll volume recover %s"`, catalog.Operand(d.Name))
+		switch forcible := d.Forcible && !d.Removed; {
+		case forcible && OnlyRemovedAreMissing(st):
+			p.Fix = "the missing nodes were removed; to accept the remaining replica: " + force
+		case forcible:
+			p.Fix += "; if none can come back: " + force
 		}
 	case catalog.DefectIncomplete:
 		p.Text, p.Fix = name+" has data with fewer replicas than wanted", fixWait
@@ -105,6 +114,8 @@ func Affliction(code string, n int) string {
 	switch code {
 	case string(catalog.DefectDamaged):
 		return has + "damage that no replica could repair"
+	case string(catalog.DefectLost):
+		return has + "lost data that was only on removed nodes"
 	case string(catalog.DefectInconsistent):
 		return "failed a check"
 	case string(catalog.DefectRepaired):

@@ -124,7 +124,7 @@ func resolved(c Cause, old, now *catalog.State, causes []Cause) bool {
 		return anyProcess(now, func(p catalog.Process) bool { return p.Host == c.Object })
 	}
 	for key, d := range old.Defects {
-		if _, stays := now.Defects[key]; string(key.Code) == c.Code && (!c.Private || defectProblem(key.Code, d).Object == c.Object) && stays {
+		if _, stays := now.Defects[key]; string(key.Code) == c.Code && (!c.Private || defectProblem(old, key, d).Object == c.Object) && stays {
 			return false
 		}
 	}

@@ -119,6 +119,7 @@ const (
 	fixSpace = `delete data and run "atoll trash purge", or add a disk: "atoll node add DIR"`
 	fixNodes = `bring back the nodes that "atoll node ls" shows as not up, or add a disk: "atoll node add DIR"`
 	fixHosts = `join a server on another host: "atoll token create", then "atoll server --join"`
+	fixApart = `they are moved apart automatically while all nodes are reachable and have free space; "atoll node ls" shows the progress`
 	fixWait  = `repair is automatic while there are nodes with free space; "atoll node ls" shows its progress`
 )
 

@@ -31,7 +31,7 @@ func JudgeAbsence(st *catalog.State, host string, voters []string) (a Absence) {
 	}
 	for _, id := range HostNodes(st, host) {
 		if gone(st.Nodes[id]) {
-			a.Warnings = append(a.Warnings, fmt.Sprintf(`node %v is down, and its repair waits too; if it is lost, run "atoll node drain %v"`, id, id))
+			a.Warnings = append(a.Warnings, fmt.Sprintf(`%s is down, and its repair waits too; if it is lost, run "atoll node drain %v"`, nodeNames(st, id), id))
 		}
 	}
 	if anyProcess(st, func(p catalog.Process) bool { return p.Level < catalog.LevelRules }) {

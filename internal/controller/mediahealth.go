@@ -105,7 +105,7 @@ func (j *MediaJudge) Judge(m MediumFacts) Verdict {
 		return is
 	}
 	v := Verdict{Grade: Healthy, Short: has(catalog.DefectIncomplete)}
-	unusable := j.failed[m.Name] || has(catalog.DefectDamaged) || has(catalog.DefectInDoubt)
+	unusable := j.failed[m.Name] || has(catalog.DefectDamaged) || has(catalog.DefectInDoubt) || has(catalog.DefectLost)
 	maybeShort := false
 	for _, use := range m.Copysets {
 		parts := j.countParts(use, m.Replicas)

@@ -20,10 +20,10 @@ func (h *judge) stalls() {
 			fix = fmt.Sprintf(`bring back nodes that are down; if none is, "atoll verify %s" shows the damage: `+
 				`save what is readable, then delete the medium and purge it from the trash`, catalog.Operand(s.Medium))
 		}
-		p := h.add(degraded, "repair-stalled", fix, "a repair or drain cannot finish, because node %v cannot copy %q: %s", id, s.Medium, cause)
+		p := h.add(degraded, "repair-stalled", fix, "a repair or drain cannot finish, because %s cannot copy %q: %s", nodeNames(h.st, id), s.Medium, cause)
 		if s.Waits {
-			cause, p.Fix = waitOf(s)
-			p.Text = fmt.Sprintf("a repair or drain cannot finish, because node %v waits for %s", id, cause)
+			cause, p.Fix = waitOf(h.st, s)
+			p.Text = fmt.Sprintf("a repair or drain cannot finish, because %s waits for %s", nodeNames(h.st, id), cause)
 		} else if s.Segments > 1 {
 			p.Text += fmt.Sprintf(" (%d segments fail in all)", s.Segments)
 		}

@@ -7,10 +7,10 @@ import (
 )
 
 // waitOf says what a new member of a copyset waits for, and what helps.
-func waitOf(s catalog.Stall) (what, fix string) {
+func waitOf(st *catalog.State, s catalog.Stall) (what, fix string) {
 	switch {
 	case s.Silent != 0:
-		return fmt.Sprintf("an answer from node %v", s.Silent),
+		return "an answer from " + nodeNames(st, s.Silent),
 			fmt.Sprintf(`start that node's server, or repair the network to it; if the node is lost: "atoll node remove %v"`, s.Silent)
 	case s.Medium != "":
 		return fmt.Sprintf("%q, some of whose replicas are unsealed or differ", s.Medium),

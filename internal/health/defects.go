@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/retry"
@@ -212,6 +213,9 @@ func (t *defectMaintainer) maintain(ctx context.Context, key catalog.DefectKey, 
 		if err := s.cat.SetDefect(ctx, key, d); err != nil {
 			return err
 		}
+	}
+	if controller.NeverOpens(s.cat.State(), rec.ID) { // An attempt would only get in the way of its deletion.
+		return nil
 	}
 	switch key.Code {
 	case catalog.DefectInDoubt:

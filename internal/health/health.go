@@ -171,14 +171,33 @@ func (s *Monitor) ownProblems() []catalog.Problem {
 
 // sessionProblems says why this server cannot use the catalog, if it cannot.
 func (s *Monitor) sessionProblems() []catalog.Problem {
-	if s.session().Valid() {
+	if s.HasQuorum() {
 		return nil
 	}
-	return []catalog.Problem{s.NoQuorum()}
+	return s.NoQuorum()
 }
 
-// NoQuorum returns the problem of a server whose session is not renewed.
-func (s *Monitor) NoQuorum() catalog.Problem {
+// HasQuorum implements api.QuorumReporter.
+func (s *Monitor) HasQuorum() bool { return s.session().Valid() }
+
+// NoQuorum returns the problem of a server whose session is not renewed, followed by one for each
+// server that the catalog last knew as running and that does not answer now.
+func (s *Monitor) NoQuorum() []catalog.Problem {
+	var silent []catalog.Problem
+	for _, p := range s.cat.State().Processes {
+		if answers, known := s.router.Reachable(p); known && !answers {
+			silent = append(silent, catalog.Problem{
+				Code: "server-silent", Severity: catalog.SeverityDegraded, Object: p.Wire,
+				Text: fmt.Sprintf("server %s (%s) does not answer", p.Host, p.Wire), Fix: "start it, or repair the network to it",
+			})
+		}
+	}
+	slices.SortFunc(silent, func(a, b catalog.Problem) int { return cmp.Compare(a.Text, b.Text) })
+	return append([]catalog.Problem{s.quorumProblem()}, silent...)
+}
+
+// quorumProblem says that this server cannot use the catalog, and what helps.
+func (s *Monitor) quorumProblem() catalog.Problem {
 	p := catalog.Problem{
 		Code: "catalog-no-quorum", Severity: catalog.SeverityCritical,
 		Text: "no quorum: this server is running but cannot reach a majority of the controllers, so it serves no media",

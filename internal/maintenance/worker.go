@@ -95,7 +95,7 @@ func New(o Options) *Worker {
 // Run works until ctx ends.
 func (w *Worker) Run(ctx context.Context) {
 	var wg sync.WaitGroup
-	for _, loop := range []func(context.Context){w.lead, w.tend, w.shed, w.reassign, w.watchUnclaimed} {
+	for _, loop := range []func(context.Context){w.lead, w.tend, w.shed, w.reassign, w.watchLosses, w.watchUnclaimed} {
 		wg.Go(func() { loop(ctx) })
 	}
 	wg.Wait()

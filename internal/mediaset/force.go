@@ -12,20 +12,41 @@ import (
 )
 
 // explainUnverified records the outcome of an attempt to open a medium. If its replicas could not be verified,
-// explainUnverified adds a recovery hint to the error.
+// or were on removed nodes, explainUnverified adds a recovery hint to the error.
 func (v *Set) explainUnverified(rec catalog.Medium, err error) error {
 	var d *stream.DoubtError
 	inDoubt := errors.As(err, &d)
-	if v.noteUnverified(rec, d); !inDoubt {
+	v.noteUnverified(rec, d)
+	st := v.cat.State()
+	unreadable := errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrUnreachable)
+	if loss, lost := controller.LossOf(st, rec.ID); lost && unreadable && !(inDoubt && d.Forcible) {
+		return api.WithHint(lossError{err, loss.Text}, loss.Fix)
+	}
+	if !inDoubt {
 		return err
 	}
-	return api.WithHint(err, forceHint(rec.Name, d))
+	return api.WithHint(err, forceHint(st, rec.Name, d))
 }
 
+// lossError names a medium's loss in the place of the segment that happened to be read first.
+type lossError struct {
+	error
+	text string
+}
+
+// Error implements error.
+func (e lossError) Error() string { return e.text }
+
+// Unwrap keeps the kind of the failure.
+func (e lossError) Unwrap() error { return e.error }
+
 // forceHint says what to do about a volume whose replicas could not be verified.
-func forceHint(name string, d *stream.DoubtError) string {
+func forceHint(st *catalog.State, name string, d *stream.DoubtError) string {
 	if d.Full {
 		return controller.FixFullDisks
+	}
+	if d.Forcible && controller.OnlyRemovedAreMissing(st) {
+		return fmt.Sprintf("the missing nodes were removed: %q opens it from the remaining replica", "atoll volume recover "+name)
 	}
 	hint := "start the servers of the missing nodes (\"atoll node ls\")"
 	if d.Forcible {

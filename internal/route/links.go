@@ -21,6 +21,30 @@ const (
 type linkTable struct {
 	mu     sync.Mutex
 	scores map[string]linkScore
+	// answered has the outcome of the last probe, also of one that was not scored.
+	answered map[string]bool
+}
+
+// note records the outcome of a probe.
+func (t *linkTable) note(address string, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.answered == nil {
+		t.answered = map[string]bool{}
+	}
+	t.answered[address] = ok
+}
+
+// Reachable reports whether a server has answered the last probe of its data port. It needs no quorum.
+// known is false for a server that was not probed, such as one of an older release.
+func (rt *Router) Reachable(p catalog.Process) (answers, known bool) {
+	if p.Wire == rt.session().Process().Wire {
+		return true, true
+	}
+	rt.links.mu.Lock()
+	defer rt.links.mu.Unlock()
+	answers, known = rt.links.answered[p.Wire]
+	return answers, known
 }
 
 // add scores a probe.
@@ -41,6 +65,7 @@ func (t *linkTable) forget(address string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.scores, address)
+	delete(t.answered, address)
 }
 
 // down reports whether a link is broken and shows no sign of recovery.

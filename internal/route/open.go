@@ -93,9 +93,17 @@ func (rt *Router) Open(ctx context.Context, r Request) (*Local, *Remote, error) 
 	}
 	for { // The loop ends with ctx, because the lookup then fails.
 		if local, remote, err := rt.findAndOpen(ctx, r); !errors.Is(err, mediaset.ErrRenamed) && !errors.Is(err, errRoleChanging) {
-			return local, remote, err
+			return local, remote, rt.explain(err)
 		}
 	}
+}
+
+// explain names a missing quorum as the cause of err, if it is.
+func (rt *Router) explain(err error) error {
+	if err == nil || rt.session().Valid() {
+		return err
+	}
+	return api.WithoutQuorum(err)
 }
 
 // findAndOpen is one try of Open.
@@ -195,7 +203,7 @@ func (rt *Router) Find(ctx context.Context, r Request) (catalog.Medium, error) {
 		err = api.WithHint(fmt.Errorf("%s: versions are read-only: %w", r.Name, atoll.ErrReadOnly), "clone it, or write to the "+naming.KindName(r.Kind)+" itself")
 	}
 	if err != nil {
-		return catalog.Medium{}, err
+		return catalog.Medium{}, rt.explain(err)
 	}
 	return rec, nil
 }

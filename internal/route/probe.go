@@ -84,6 +84,7 @@ func (p *prober) run(ctx context.Context) {
 		}
 		if target != nil && target.Probes {
 			if err := p.probe(ctx, target); ctx.Err() == nil {
+				p.rt.links.note(p.address, err == nil)
 				p.judge(ctx, target, err)
 			}
 		}

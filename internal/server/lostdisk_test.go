@@ -130,8 +130,17 @@ func testDisksDeclaredLost(t *testing.T) {
 			for _, id := range dead {
 				noError(t, remove(id, true))
 			}
+			awaitLoss(t, s, `"v" has lost data`, `"atoll rm --now v"`)
+			eventually(t, "a check reports the loss", func() bool {
+				r, err := b.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "v", ReadAll: true})
+				return strings.Contains(fmt.Sprint(r.GetProblems(), err), `"v" has lost data`)
+			})
+			trashed, err := b.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "v"})
+			noError(t, err)
+			awaitLoss(t, s, "while it is in the trash", "atoll trash rm "+trashed.Id)
+			succeeds(t)(b.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{Id: trashed.Id}))
+			awaitLoss(t, s, "while it has clones", "flatten the clones")
 			succeeds(t)(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "clone"}))
-			succeeds(t)(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "v", Now: true}))
 			wantLosses("clone trashed, v detached")
 			if st := statusOf(t, s); st.Health != "critical" || !strings.Contains(fmt.Sprint(st.Causes), "--dry-run") {
 				t.Errorf("%s: %v", st.Health, st.Causes)
@@ -143,6 +152,23 @@ func testDisksDeclaredLost(t *testing.T) {
 			})
 			awaitHealthy(t, s)
 		})
+	}
+}
+
+// awaitLoss waits until lost data is the first cause in status, with one medium beneath it that has this text and fix.
+func awaitLoss(t *testing.T, s *Server, text, fix string) {
+	t.Helper()
+	var causes []*atollv1.Problem
+	defer func() { t.Log(causes) }()
+	eventually(t, "status says: "+text, func() bool {
+		if causes = statusOf(t, s).Causes; len(causes) == 0 || causes[0].Code != "data-lost" {
+			return false
+		}
+		media := slices.DeleteFunc(slices.Clone(causes[0].Consequences), func(p *atollv1.Problem) bool { return p.Code != "medium-lost" })
+		return len(media) == 1 && strings.Contains(media[0].Text, text) && strings.Contains(media[0].Fix, fix)
+	})
+	if strings.Contains(fmt.Sprint(causes), "start the servers") {
+		t.Error("status advises starting removed nodes")
 	}
 }
 

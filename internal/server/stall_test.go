@@ -39,7 +39,7 @@ func testStalledDrainSaysWhy(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "status names the cause", func() bool {
-		return strings.Contains(strings.Join(s.monitor.Health().Reasons, "\n"), `node 4 cannot copy "broken": no node that is up has an intact replica`)
+		return strings.Contains(strings.Join(s.monitor.Health().Reasons, "\n"), `) cannot copy "broken": no node that is up has an intact replica`)
 	})
 	if _, err := s.control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "broken"}); err != nil {
 		t.Fatal(err)

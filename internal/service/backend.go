@@ -129,15 +129,18 @@ func (b *Backend) Nodes(context.Context) ([]*atollv1.Node, error) {
 	}
 	var out []*atollv1.Node
 	st := b.cat.State()
+	if !b.monitor.HasQuorum() {
+		st = b.withSilentNodes(st)
+	}
 	for _, n := range st.Nodes {
 		m := &atollv1.Node{
 			Id: uint32(n.ID), State: string(n.State), Up: n.Up && !n.Report.Silent, Condition: disks.Condition(n), Host: n.Host, Rack: n.Rack, Address: n.Addr,
 			Process: n.Process.String(), Disk: n.Disk.String(), TotalBytes: n.Report.Total, FreeBytes: n.Report.Free,
 			Segments: int32(n.Report.Segments), OpenSegments: int32(n.Report.Open), Errors: n.Report.Errors,
-			AppendP99: durationpb.New(n.Report.P99), DiskClass: n.Class(),
+			AppendP99: durationpb.New(n.Report.P99), DiskClass: n.Class(), Directory: n.Path,
 		}
 		if k := local[n.ID]; k != nil {
-			m.Path = k.Path
+			m.Path, m.Directory = k.Path, k.Path
 			if k.Fate != "" {
 				m.Condition, m.Up = k.Fate, k.Node != nil
 			}

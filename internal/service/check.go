@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/qos"
@@ -96,6 +97,9 @@ func (b *Backend) checkOpen(ctx context.Context, o *mediaset.Handle, readAll boo
 	out.Blocks, out.BytesRead = st.MappedBlocks, (st.BlocksRead-before)*atoll.BlockSize
 	if err := b.monitor.RecordCheck(ctx, o.Medium().Info(), readAll, out); err != nil {
 		b.log.Warn("result of a check not recorded; status does not show it", "medium", o.ID(), "err", err)
+	}
+	if loss, lost := controller.LossOf(b.cat.State(), o.ID()); lost && len(out.Unchecked) > 0 { // No later check can read more.
+		out.Problems = append(out.Problems, loss.Text)
 	}
 	return out, nil
 }

@@ -42,7 +42,7 @@ func (b *Backend) Load(ctx context.Context) (*atollv1.GetLoadResponse, error) {
 	for _, n := range b.cat.State().Nodes {
 		if n.State != catalog.NodeRemoved {
 			out.Nodes = append(out.Nodes, &atollv1.NodeLoad{
-				Id: uint32(n.ID), Host: n.Host, Condition: disks.Condition(n), AppendP99: durationpb.New(n.Report.P99), Segments: int32(n.Report.Segments),
+				Id: uint32(n.ID), Host: n.Host, Directory: n.Path, Condition: disks.Condition(n), AppendP99: durationpb.New(n.Report.P99), Segments: int32(n.Report.Segments),
 				OpenSegments: int32(n.Report.Open), TotalBytes: n.Report.Total, FreeBytes: n.Report.Free,
 			})
 		}

@@ -65,6 +65,9 @@ func (b *Backend) mediumHealthHere(ctx context.Context, rec catalog.Medium, _ *a
 	case controller.Summarize(problems).Grade != controller.Critical:
 		return nil, err
 	}
+	if _, lost := controller.LossOf(st, rec.ID); lost { // These would advise starting nodes that were removed.
+		problems = slices.DeleteFunc(problems, func(p catalog.Problem) bool { return p.Code == "data-unreadable" || p.Code == "medium-failed" })
+	}
 	summary := controller.Summarize(problems)
 	out.Health, out.Problems = string(summary.Grade), health.ProblemMessages(summary.Problems)
 	return out, nil
@@ -178,7 +181,8 @@ func (r replicaNodes) node(id atoll.NodeID) *atollv1.ReplicaNode {
 	if r.byID[id] == nil {
 		n := r.st.Nodes[id]
 		r.byID[id] = &atollv1.ReplicaNode{
-			Id: uint32(id), Host: n.Host, Rack: n.Rack, Condition: disks.Condition(n), Up: n.Up && !n.Report.Silent && n.State != catalog.NodeRemoved,
+			Id: uint32(id), Host: n.Host, Directory: n.Path, Rack: n.Rack,
+			Condition: disks.Condition(n), Up: n.Up && !n.Report.Silent && n.State != catalog.NodeRemoved,
 		}
 	}
 	return r.byID[id]

@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"fmt"
+	"maps"
 	"sort"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 )
 
 // Status implements api.Backend. Without a quorum it answers within seconds with what this
-// server last knew.
+// server last knew, and with which servers answer now.
 func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error) {
 	var out *atollv1.GetStatusResponse
 	var rising int
@@ -38,7 +39,7 @@ func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error
 	st, h := b.monitor.Judge()
 	if !ok {
 		out, media = &atollv1.GetStatusResponse{Stale: true}, nil
-		h = controller.Summarize(append([]catalog.Problem{b.monitor.NoQuorum()}, h.Problems...))
+		h = controller.Summarize(append(b.monitor.NoQuorum(), h.Problems...))
 	} else if rising > 0 { // This covers the time between a node's joining and the leader's audit.
 		h = controller.Summarize(append(h.Problems, catalog.Problem{
 			Code: "replicas-missing", Severity: catalog.SeverityDegraded,
@@ -49,9 +50,26 @@ func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error
 	out.Health, out.Reasons, out.Notes, out.Problems = string(h.Grade), h.Reasons, h.Notes, health.ProblemMessages(h.Problems)
 	out.Causes = health.CauseMessages(controller.Causes(st, h.Problems, media))
 	out.Durability, out.Availability = controller.Durability(st, h.Problems), controller.Availability(st, h.Problems, voters, media)
+	if out.Stale {
+		st = b.withSilentNodes(st)
+	}
 	b.describeCluster(st, out)
 	out.ServersTotal = int32(len(out.Processes) + controller.ServersDown(st, h.Problems))
 	return out, nil
+}
+
+// withSilentNodes returns a state in which the nodes of servers that fail this server's probes are silent.
+// Without a quorum no lease ends, so the catalog shows dead servers as running.
+func (b *Backend) withSilentNodes(st *catalog.State) *catalog.State {
+	now := *st
+	now.Nodes = maps.Clone(st.Nodes)
+	for id, n := range now.Nodes {
+		if answers, known := b.router.Reachable(st.Processes[n.Process]); n.Up && known && !answers {
+			n.Report.Silent = true
+			now.Nodes[id] = n
+		}
+	}
+	return &now
 }
 
 // votersWait bounds the wait for etcd's list of members, which a controller that is cut off does not get.
@@ -132,8 +150,12 @@ func (b *Backend) describeCluster(st *catalog.State, out *atollv1.GetStatusRespo
 			Version: p.Version, Started: timestamppb.New(p.Started), Answering: p.ID == b.session().ID(),
 			Media: int32(p.Duty.Media), Work: p.Duty.Work,
 		})
-		if last := out.Processes[len(out.Processes)-1]; last.Answering {
+		last := out.Processes[len(out.Processes)-1]
+		if last.Answering {
 			last.Redis, last.S3 = b.opts.Advertised(b.opts.Redis.Addr()), b.opts.Advertised(b.opts.S3Addr())
+		}
+		if answers, known := b.router.Reachable(p); out.Stale && known {
+			last.Reachable = &answers
 		}
 	}
 	sort.Slice(out.Processes, func(i, j int) bool {

@@ -217,7 +217,10 @@ func (n *Nodes) peer(id atoll.NodeID) (*peer, error) {
 		return p, nil
 	}
 	rec, ok := n.catalog.State().Nodes[id]
-	if !ok || n.dial == nil || rec.State == catalog.NodeRemoved {
+	if rec.State == catalog.NodeRemoved {
+		return nil, fmt.Errorf("reach node %v: it was removed from the cluster: %w", id, atoll.ErrUnreachable)
+	}
+	if !ok || n.dial == nil {
 		return nil, fmt.Errorf("reach node %v: not known here: %w", id, atoll.ErrUnreachable)
 	}
 	if p != nil && p.addr == rec.Addr && p.inc == rec.Incarnation {

@@ -1028,7 +1028,7 @@ type GetStatusResponse struct {
 	Databases        int32                  `protobuf:"varint,23,opt,name=databases,proto3" json:"databases,omitempty"`
 	Problems         []*Problem             `protobuf:"bytes,24,rep,name=problems,proto3" json:"problems,omitempty"` // the worst first; reasons and notes are their texts
 	// The answering server cannot read the catalog: nodes, servers and space are as it
-	// last knew them, and media are not counted.
+	// last knew them, and media are not counted. Nodes of unreachable servers are not up.
 	Stale             bool  `protobuf:"varint,25,opt,name=stale,proto3" json:"stale,omitempty"`
 	DefaultReplicas   int32 `protobuf:"varint,26,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`         // that usable space is computed with
 	MediaBelowDefault int32 `protobuf:"varint,27,opt,name=media_below_default,json=mediaBelowDefault,proto3" json:"media_below_default,omitempty"` // replicated media with fewer replicas than that
@@ -1867,21 +1867,24 @@ func (x *ClassSpace) GetUsableFreeBytes() int64 {
 }
 
 type Process struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Host          string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
-	Pid           int32                  `protobuf:"varint,3,opt,name=pid,proto3" json:"pid,omitempty"`
-	Roles         []string               `protobuf:"bytes,4,rep,name=roles,proto3" json:"roles,omitempty"`
-	Api           string                 `protobuf:"bytes,5,opt,name=api,proto3" json:"api,omitempty"`
-	Nbd           string                 `protobuf:"bytes,6,opt,name=nbd,proto3" json:"nbd,omitempty"`
-	Wire          string                 `protobuf:"bytes,7,opt,name=wire,proto3" json:"wire,omitempty"`
-	Version       string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
-	Started       *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=started,proto3" json:"started,omitempty"`
-	Answering     bool                   `protobuf:"varint,10,opt,name=answering,proto3" json:"answering,omitempty"` // this is the process that answers
-	Media         int32                  `protobuf:"varint,11,opt,name=media,proto3" json:"media,omitempty"`         // that it is the primary of, as of some seconds ago
-	Work          int64                  `protobuf:"varint,12,opt,name=work,proto3" json:"work,omitempty"`           // about requests a second to these, large ones counting as several
-	Redis         string                 `protobuf:"bytes,60,opt,name=redis,proto3" json:"redis,omitempty"`          // address for Redis clients; only of the process that answers
-	S3            string                 `protobuf:"bytes,61,opt,name=s3,proto3" json:"s3,omitempty"`                // address for S3 clients; only of the process that answers
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Host      string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	Pid       int32                  `protobuf:"varint,3,opt,name=pid,proto3" json:"pid,omitempty"`
+	Roles     []string               `protobuf:"bytes,4,rep,name=roles,proto3" json:"roles,omitempty"`
+	Api       string                 `protobuf:"bytes,5,opt,name=api,proto3" json:"api,omitempty"`
+	Nbd       string                 `protobuf:"bytes,6,opt,name=nbd,proto3" json:"nbd,omitempty"`
+	Wire      string                 `protobuf:"bytes,7,opt,name=wire,proto3" json:"wire,omitempty"`
+	Version   string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
+	Started   *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=started,proto3" json:"started,omitempty"`
+	Answering bool                   `protobuf:"varint,10,opt,name=answering,proto3" json:"answering,omitempty"` // this is the process that answers
+	Media     int32                  `protobuf:"varint,11,opt,name=media,proto3" json:"media,omitempty"`         // that it is the primary of, as of some seconds ago
+	Work      int64                  `protobuf:"varint,12,opt,name=work,proto3" json:"work,omitempty"`           // about requests a second to these, large ones counting as several
+	// Only without a quorum: whether it answers the probes of the answering server now.
+	// Absent if that is not known.
+	Reachable     *bool  `protobuf:"varint,13,opt,name=reachable,proto3,oneof" json:"reachable,omitempty"`
+	Redis         string `protobuf:"bytes,60,opt,name=redis,proto3" json:"redis,omitempty"` // address for Redis clients; only of the process that answers
+	S3            string `protobuf:"bytes,61,opt,name=s3,proto3" json:"s3,omitempty"`       // address for S3 clients; only of the process that answers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1998,6 +2001,13 @@ func (x *Process) GetWork() int64 {
 		return x.Work
 	}
 	return 0
+}
+
+func (x *Process) GetReachable() bool {
+	if x != nil && x.Reachable != nil {
+		return *x.Reachable
+	}
+	return false
 }
 
 func (x *Process) GetRedis() string {
@@ -2126,6 +2136,7 @@ type Node struct {
 	Remove        bool                   `protobuf:"varint,28,opt,name=remove,proto3" json:"remove,omitempty"`                       // it is removed once it is drained
 	Incoming      []*NodeMove            `protobuf:"bytes,60,rep,name=incoming,proto3" json:"incoming,omitempty"`                    // whose place it is taking, and why
 	DiskClass     string                 `protobuf:"bytes,29,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"` // ssd, hdd or any label
+	Directory     string                 `protobuf:"bytes,30,opt,name=directory,proto3" json:"directory,omitempty"`                  // where the disk was last served on its host, whichever server answers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2366,6 +2377,13 @@ func (x *Node) GetIncoming() []*NodeMove {
 func (x *Node) GetDiskClass() string {
 	if x != nil {
 		return x.DiskClass
+	}
+	return ""
+}
+
+func (x *Node) GetDirectory() string {
+	if x != nil {
+		return x.Directory
 	}
 	return ""
 }
@@ -5565,6 +5583,7 @@ type NodeLoad struct {
 	OpenSegments  int32                  `protobuf:"varint,6,opt,name=open_segments,json=openSegments,proto3" json:"open_segments,omitempty"`
 	TotalBytes    int64                  `protobuf:"varint,7,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	FreeBytes     int64                  `protobuf:"varint,8,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	Directory     string                 `protobuf:"bytes,9,opt,name=directory,proto3" json:"directory,omitempty"` // as in Node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5653,6 +5672,13 @@ func (x *NodeLoad) GetFreeBytes() int64 {
 		return x.FreeBytes
 	}
 	return 0
+}
+
+func (x *NodeLoad) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
 }
 
 // Volume is a medium: a block volume, or with another kind a file system or a
@@ -15636,6 +15662,7 @@ type ReplicaNode struct {
 	Incoming      int32                  `protobuf:"varint,9,opt,name=incoming,proto3" json:"incoming,omitempty"`     // further segments, of copysets that it is joining
 	Outgoing      int32                  `protobuf:"varint,10,opt,name=outgoing,proto3" json:"outgoing,omitempty"`    // of the segments, those of copysets that it is leaving
 	Inherited     int32                  `protobuf:"varint,11,opt,name=inherited,proto3" json:"inherited,omitempty"`  // further segments, of the ancestors of a clone
+	Directory     string                 `protobuf:"bytes,12,opt,name=directory,proto3" json:"directory,omitempty"`   // as in Node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -15745,6 +15772,13 @@ func (x *ReplicaNode) GetInherited() int32 {
 		return x.Inherited
 	}
 	return 0
+}
+
+func (x *ReplicaNode) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
 }
 
 type ListClientsRequest struct {
@@ -18763,7 +18797,7 @@ const file_atoll_proto_rawDesc = "" +
 	"nodesTotal\x12&\n" +
 	"\x0fraw_total_bytes\x18\x04 \x01(\x03R\rrawTotalBytes\x12$\n" +
 	"\x0eraw_free_bytes\x18\x05 \x01(\x03R\frawFreeBytes\x12*\n" +
-	"\x11usable_free_bytes\x18\x06 \x01(\x03R\x0fusableFreeBytes\"\xcb\x02\n" +
+	"\x11usable_free_bytes\x18\x06 \x01(\x03R\x0fusableFreeBytes\"\xfc\x02\n" +
 	"\aProcess\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x10\n" +
@@ -18777,12 +18811,15 @@ const file_atoll_proto_rawDesc = "" +
 	"\tanswering\x18\n" +
 	" \x01(\bR\tanswering\x12\x14\n" +
 	"\x05media\x18\v \x01(\x05R\x05media\x12\x12\n" +
-	"\x04work\x18\f \x01(\x03R\x04work\x12\x14\n" +
+	"\x04work\x18\f \x01(\x03R\x04work\x12!\n" +
+	"\treachable\x18\r \x01(\bH\x00R\treachable\x88\x01\x01\x12\x14\n" +
 	"\x05redis\x18< \x01(\tR\x05redis\x12\x0e\n" +
-	"\x02s3\x18= \x01(\tR\x02s3\"\x12\n" +
+	"\x02s3\x18= \x01(\tR\x02s3B\f\n" +
+	"\n" +
+	"_reachable\"\x12\n" +
 	"\x10ListNodesRequest\"9\n" +
 	"\x11ListNodesResponse\x12$\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x0e.atoll.v1.NodeR\x05nodes\"\xf9\x06\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x0e.atoll.v1.NodeR\x05nodes\"\x97\a\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x0e\n" +
@@ -18822,7 +18859,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06remove\x18\x1c \x01(\bR\x06remove\x12.\n" +
 	"\bincoming\x18< \x03(\v2\x12.atoll.v1.NodeMoveR\bincoming\x12\x1d\n" +
 	"\n" +
-	"disk_class\x18\x1d \x01(\tR\tdiskClass\"R\n" +
+	"disk_class\x18\x1d \x01(\tR\tdiskClass\x12\x1c\n" +
+	"\tdirectory\x18\x1e \x01(\tR\tdirectory\"R\n" +
 	"\bNodeMove\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1a\n" +
@@ -19033,7 +19071,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rOperationLoad\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12-\n" +
-	"\x04took\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04took\"\x87\x02\n" +
+	"\x04took\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04took\"\xa5\x02\n" +
 	"\bNodeLoad\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1c\n" +
@@ -19045,7 +19083,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xf8\x0f\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\x12\x1c\n" +
+	"\tdirectory\x18\t \x01(\tR\tdirectory\"\xf8\x0f\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -19935,7 +19974,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\ttolerates\x18\x05 \x01(\x05H\x00R\ttolerates\x88\x01\x01\x12+\n" +
 	"\x05nodes\x18\x06 \x03(\v2\x15.atoll.v1.ReplicaNodeR\x05nodesB\f\n" +
 	"\n" +
-	"_tolerates\"\x9b\x02\n" +
+	"_tolerates\"\xb9\x02\n" +
 	"\vReplicaNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x12\n" +
@@ -19950,7 +19989,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\bincoming\x18\t \x01(\x05R\bincoming\x12\x1a\n" +
 	"\boutgoing\x18\n" +
 	" \x01(\x05R\boutgoing\x12\x1c\n" +
-	"\tinherited\x18\v \x01(\x05R\tinherited\"(\n" +
+	"\tinherited\x18\v \x01(\x05R\tinherited\x12\x1c\n" +
+	"\tdirectory\x18\f \x01(\tR\tdirectory\"(\n" +
 	"\x12ListClientsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"w\n" +
 	"\x13ListClientsResponse\x12*\n" +
@@ -21124,6 +21164,7 @@ func file_atoll_proto_init() {
 	if File_atoll_proto != nil {
 		return
 	}
+	file_atoll_proto_msgTypes[27].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[32].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[47].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[89].OneofWrappers = []any{}

@@ -28,8 +28,10 @@ const headlines = { healthy: 'Healthy', degraded: 'Degraded', critical: 'Critica
  */
 function health(status, refresh) {
   const { nodesUp = 0, nodesTotal = 0, volumes = 0, fileSystems = 0, databases = 0, processes = [] } = status
-  const asOf = status.stale ? ' before the quorum was lost' : ''
-  const nodes = `${nodesUp} of ${nodesTotal} up${asOf}`
+  const nodes = `${nodesUp} of ${nodesTotal} up`
+  const serversTotal = status.serversTotal ?? processes.length
+  const reachable = processes.filter(server => server.reachable).map(server => server.host)
+  const servers = status.stale ? `${reachable.length} of ${serversTotal} answering now: ${reachable.join(', ')}` : `${processes.length} of ${serversTotal} running`
   const releases = [...new Set(processes.map(server => server.version))]
   const link = (/** @type {string} */ href, /** @type {string} */ text) => h('a', { href }, text)
   return [
@@ -41,7 +43,7 @@ function health(status, refresh) {
       ['Data', status.durability],
       ['Service', status.availability],
       ['Nodes', isAdmin() ? link('#nodes', nodes) : nodes],
-      ['Servers', `${processes.length} of ${status.serversTotal ?? processes.length} running${asOf}`],
+      ['Servers', servers],
       ['Release', releases.length > 1
         ? releases.map(release => h('div', {}, `${release} on ${processes.filter(server => server.version === release).map(server => server.host).join(', ')}`))
         : status.version],

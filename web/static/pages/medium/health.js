@@ -13,6 +13,7 @@ import { card, cardHead, pill, when } from '../../lib/widgets.js'
  * @property {number} id
  * @property {string} condition
  * @property {string} [host]
+ * @property {string} [directory]
  * @property {boolean} [up]
  * @property {string} [bytes]
  * @property {number} [segments]
@@ -46,7 +47,7 @@ function tolerance({ health, tolerates }) {
  * @param {ReplicaNode} node
  * @returns {HTMLElement}
  */
-function replica({ id, host, condition, up, bytes: held, segments, unverified, incoming, outgoing, inherited }) {
+function replica({ id, host, directory, condition, up, bytes: held, segments, unverified, incoming, outgoing, inherited }) {
   const tone = !up ? 'bad' : condition === 'up' && !unverified ? 'ok' : 'warn'
   const notes = [
     unverified && `${plural(unverified, 'segment')} to verify`, incoming && `receiving ${plural(incoming, 'segment')}`,
@@ -55,6 +56,7 @@ function replica({ id, host, condition, up, bytes: held, segments, unverified, i
   return h('li', { class: up ? 'disk' : 'disk down' },
     h('header', {}, h('b', {}, `Node ${id}`), pill(condition, tone)),
     h('div', { class: 'soft path', title: host }, host),
+    directory && h('div', { class: 'soft mono' }, directory),
     !!segments && [h('div', {}, bytes(held)), h('div', { class: 'soft' }, plural(segments, 'segment'))],
     notes.length > 0 && h('div', { class: 'soft' }, notes.join(', ')))
 }

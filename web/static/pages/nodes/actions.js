@@ -7,6 +7,14 @@ import { toast } from '../../lib/toast.js'
 import { command } from '../../lib/widgets.js'
 
 /** @typedef {import('./types.js').StorageNode} StorageNode */
+
+/**
+ * @param {StorageNode} node
+ * @returns {string}
+ */
+function diskName({ host, directory }) {
+  return directory ? `disk ${directory} on ${host}` : `the disk on ${host}`
+}
 /** @typedef {() => Promise<void>} Refresh */
 
 /**
@@ -29,15 +37,15 @@ export function nodeActions(node, all, demo, refresh) {
   }
   const candidates = all.filter(other => other !== node && other.up && other.state === 'active')
   const drain = () => ask({
-    title: `Drain node ${id}?`, note: 'Its data moves to other nodes, without interrupting clients.', button: 'Drain',
+    title: `Drain node ${id}?`, note: `The data of ${diskName(node)} moves to other nodes, without interrupting clients.`, button: 'Drain',
     fields: [{
       name: 'heir', label: 'Preferred replacement',
-      options: [['', 'Any nodes'], ...candidates.map(other => /** @type {[string, string]} */ ([String(other.id), `Node ${other.id} on ${other.host}`]))],
+      options: [['', 'Any nodes'], ...candidates.map(other => /** @type {[string, string]} */ ([String(other.id), `Node ${other.id}, ${diskName(other)}`]))],
     }],
     run: ({ heir }) => set({ state: 'draining', heir: Number(heir) }, 'is draining', heir ? `replace ${id} ${heir}` : `drain ${id}`),
   })
   const remove = () => ask({
-    title: `Remove node ${id} permanently?`, note: 'Its disk cannot come back with the data that it has.', button: 'Remove', danger: true,
+    title: `Remove node ${id} permanently?`, note: `The cluster will never read ${diskName(node)} again.`, button: 'Remove', danger: true,
     run: () => set({ state: 'removed' }, 'is removed', `remove ${id}`),
   })
   const draining = node.state === 'draining'

@@ -56,17 +56,18 @@ function disk(node, all, actions) {
     ...space(node),
     node.errors && h('div', { class: 'bad' }, plural(Number(node.errors), 'I/O error')),
     nodeRepair(node, all),
-    node.path && h('div', { class: 'soft mono' }, node.path))
+    node.directory && h('div', { class: 'soft mono' }, node.directory))
 }
 
 /**
  * @param {Server} server
  * @returns {HTMLElement}
  */
-function serverLine({ api, roles = [], version, started, media, answering }) {
+function serverLine({ api, roles = [], version, started, media, answering, reachable }) {
   return h('p', { class: 'soft server' }, h('span', { class: 'mono' }, api ?? 'server'), answering && ' (this server)',
     h('br'), `${roles.join(', ')} · ${version}`,
-    h('br'), 'started ', when(started), !!media && ` · ${plural(media, 'medium', 'media')} open`)
+    h('br'), reachable === false ? 'does not answer'
+      : ['started ', when(started), !!media && reachable === undefined && ` · ${plural(media, 'medium', 'media')} open`])
 }
 
 /**
@@ -81,6 +82,7 @@ function hostCard(host, servers, nodes, draw, controls) {
   const rack = nodes.find(node => node.rack)?.rack
   const up = nodes.filter(node => node.up).length
   const summary = servers.length === 0 ? pill('no server running', 'bad')
+    : servers.every(server => server.reachable === false) ? pill('does not answer', 'bad')
     : nodes.length === 0 ? pill('no disks') : pill(`${up} of ${plural(nodes.length, 'disk')} up`, up === nodes.length ? 'ok' : 'warn')
   return h('section', { class: nodes.length > 2 ? 'card host wide' : 'card host' },
     h('header', { class: 'head' }, h('h2', { class: 'grow' }, host), rack && pill(`rack ${rack}`), summary, controls),
@@ -116,7 +118,7 @@ export async function nodesPage({ root, signal }) {
     const hosts = [...new Set([...all, ...servers].map(({ host }) => host))].sort((a, b) => place(a).localeCompare(place(b), undefined, { numeric: true }))
     const notices = status.problems?.filter(({ code }) => noticeCodes.includes(code)) ?? []
     repair.hidden = !status.repair && notices.length === 0 && !status.stale
-    update(repair, status.stale && h('p', { class: 'bad' }, 'The hosts are shown as this server last knew them, before it lost its quorum.'),
+    update(repair, status.stale && h('p', { class: 'bad' }, 'This server has no quorum. It shows which hosts answer it now; the figures are as it last knew them.'),
       problemList(notices, problem => problemControl(problem, () => refresh())), status.repair && repairProgress(status.repair))
     update(map, hosts.map(host => hostCard(host, servers.filter(server => server.host === host), all.filter(node => node.host === host),
       node => disk(node, all, actions(node.id)), hostControls(host))))

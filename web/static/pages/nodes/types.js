@@ -13,6 +13,7 @@
  * @property {string} [redis]
  * @property {number} [media]
  * @property {boolean} [answering]
+ * @property {boolean} [reachable]
  */
 
 /**
@@ -47,7 +48,7 @@
  * @property {string} host
  * @property {boolean} [up]
  * @property {string} [rack]
- * @property {string} [path]
+ * @property {string} [directory]
  * @property {string} [diskClass]
  * @property {string} [totalBytes]
  * @property {string} [freeBytes]

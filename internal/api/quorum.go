@@ -1,0 +1,39 @@
+package api
+
+import (
+	"context"
+	"errors"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// QuorumReporter is a Backend that knows without waiting whether it can use the catalog.
+type QuorumReporter interface {
+	HasQuorum() bool
+}
+
+// noQuorumError names the cause in the place of the request to the catalog that happened to fail.
+type noQuorumError struct{ error }
+
+// Error implements error.
+func (noQuorumError) Error() string { return "no quorum: this server cannot reach the catalog" }
+
+// Unwrap keeps the kind, by which callers decide whether to retry.
+func (e noQuorumError) Unwrap() error { return e.error }
+
+// WithoutQuorum rewords an error of a server that has no quorum, unless the error has another cause.
+func WithoutQuorum(err error) error {
+	unanswered := errors.Is(err, atoll.ErrTimeout) || errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, context.DeadlineExceeded)
+	if !unanswered || errors.Is(err, context.Canceled) {
+		return err
+	}
+	return WithHint(noQuorumError{err}, `"atoll status" shows which servers answer, and what to do`)
+}
+
+// failure prepares the error of a call for the wire.
+func (i serverInterceptor) failure(err error) error {
+	if q, is := i.calls.(QuorumReporter); is && err != nil && !q.HasQuorum() {
+		err = WithoutQuorum(err)
+	}
+	return toConnect(err)
+}
