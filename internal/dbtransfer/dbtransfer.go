@@ -29,6 +29,9 @@ const IdleTimeout = 5 * time.Minute
 
 const maxPayload = 1 << 20
 
+// MaxLost bounds Result.Lost, so that the result fits into a frame.
+const MaxLost = 500
+
 // These are the frame types.
 const (
 	frameFile    = 'f'
@@ -45,12 +48,18 @@ type Request struct {
 	Overwrite bool   // an import replaces what the database has
 	Lossy     bool   // an import accepts what Atoll cannot keep
 	Valkey    bool   // an export has the expiry of hash fields in Valkey's encoding
+
+	AllowHoles bool // An export leaves out the keys that it cannot read.
 }
 
 // Address returns the escaped path and query.
 func (r Request) Address() string {
-	return Path + "?" + url.Values{"name": {r.Name}, "number": {strconv.FormatInt(r.Number, 10)},
-		"overwrite": {strconv.FormatBool(r.Overwrite)}, "lossy": {strconv.FormatBool(r.Lossy)}, "valkey": {strconv.FormatBool(r.Valkey)}}.Encode()
+	query := url.Values{"name": {r.Name}, "number": {strconv.FormatInt(r.Number, 10)},
+		"overwrite": {strconv.FormatBool(r.Overwrite)}, "lossy": {strconv.FormatBool(r.Lossy)}, "valkey": {strconv.FormatBool(r.Valkey)}}
+	if r.AllowHoles {
+		query.Set("allow-holes", "true")
+	}
+	return Path + "?" + query.Encode()
 }
 
 // ParseRequest reads the query of an Address.
@@ -60,7 +69,7 @@ func ParseRequest(query url.Values) (Request, error) {
 		return Request{}, fmt.Errorf("database number %.40q: %w", query.Get("number"), atoll.ErrInvalid)
 	}
 	return Request{Name: query.Get("name"), Number: number, Overwrite: query.Get("overwrite") == "true", Lossy: query.Get("lossy") == "true",
-		Valkey: query.Get("valkey") == "true"}, nil
+		Valkey: query.Get("valkey") == "true", AllowHoles: query.Get("allow-holes") == "true"}, nil
 }
 
 // Result says what a transfer has done.
@@ -68,6 +77,10 @@ type Result struct {
 	Database  int64 `json:"database"` // Database is the database number in the files.
 	Keys      int64 `json:"keys"`
 	Libraries int64 `json:"libraries"`
+
+	// Losses counts the keys and ranges of keys that an export has left out. Lost describes the first MaxLost.
+	Losses int64    `json:"losses,omitempty"`
+	Lost   []string `json:"lost,omitempty"`
 
 	// Only imports set the fields below.
 	Commands           int64   `json:"commands,omitempty"`

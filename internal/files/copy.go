@@ -46,6 +46,8 @@ type CopyOptions struct {
 	// Skip is called, also concurrently, for what a directory has that is neither a file, a
 	// directory nor a link, and is left out.
 	Skip func(path string)
+	// Lost, if it is set, is called, also concurrently, for what cannot be copied. The copy then goes on.
+	Lost func(Loss)
 }
 
 // Copied is what a copy did.
@@ -63,6 +65,7 @@ type copier struct {
 	room  chan struct{} // for pieces in memory
 	files, same, bytes,
 	resumed atomic.Int64
+	unavailable atomic.Bool // Data has stayed unavailable for a whole patience, and was given up.
 
 	mu   sync.Mutex
 	dirs []dirTime // whose times are set at the end
@@ -108,7 +111,8 @@ func (c *copier) try(ctx context.Context, fn func() error) error {
 	for backoff, begin := retry.NewBackoff(100*time.Millisecond, 3*time.Second), time.Now(); ; {
 		err := fn()
 		passes := errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrClosed) || errors.Is(err, atoll.ErrTimeout)
-		if !passes || time.Since(begin) > patience || backoff.Wait(ctx) != nil {
+		hopeless := c.unavailable.Load() && errors.Is(err, atoll.ErrUnavailable)
+		if !passes || hopeless || time.Since(begin) > patience || backoff.Wait(ctx) != nil {
 			return err
 		}
 	}
@@ -129,7 +133,7 @@ func Upload(ctx context.Context, from string, t *Tree, to string, o CopyOptions)
 	if st.IsDir() {
 		g.Go(func() error { return c.uploadDir(sub, g, from, Clean(to), st) })
 	} else {
-		g.Go(func() error { return c.uploadFile(sub, from, Clean(to), st, nil) })
+		g.Go(func() error { return c.goOn(sub, t, from, c.uploadFile(sub, from, Clean(to), st, nil)) })
 	}
 	err = g.Wait()
 	if err == nil {
@@ -213,7 +217,8 @@ func (c *copier) uploadDir(ctx context.Context, g *errgroup.Group, from, to stri
 			old = &e
 		}
 		one := func() error {
-			return c.upload(ctx, g, filepath.Join(from, d.Name()), path.Join(to, d.Name()), st, old)
+			name := filepath.Join(from, d.Name())
+			return c.goOn(ctx, c.tree, name, c.upload(ctx, g, name, path.Join(to, d.Name()), st, old))
 		}
 		if st.IsDir() || !g.TryGo(one) { // a directory here, so that nobody waits for a place while holding one
 			if err := one(); err != nil {
@@ -400,7 +405,7 @@ func Download(ctx context.Context, t *Tree, from, to string, o CopyOptions) (Cop
 	case TypeOther:
 		err = other(t.name + ":/" + from)
 	default:
-		err = c.download(sub, from, to, e)
+		err = c.goOn(sub, t, t.called(from), c.download(sub, from, to, e))
 	}
 	if err = errors.Join(g.Wait(), err); err == nil {
 		err = c.finishDirs(func(d dirTime) error { return setLocal(d.path, d.a) })
@@ -421,7 +426,7 @@ func (c *copier) downloadDir(ctx context.Context, g *errgroup.Group, from, to st
 		return local(err)
 	}
 	c.dirs = append(c.dirs, dirTime{to, c.attrsFrom(top)})
-	for e, err := range c.tree.List(ctx, from, true) {
+	for e, err := range c.walk(ctx, from) {
 		if err != nil {
 			return err
 		}
@@ -436,7 +441,8 @@ func (c *copier) downloadDir(ctx context.Context, g *errgroup.Group, from, to st
 			c.dirs = append(c.dirs, dirTime{name, c.attrsFrom(e)})
 			continue
 		}
-		g.Go(func() error { return c.download(ctx, path.Join(from, e.Path), name, e) })
+		source := path.Join(from, e.Path)
+		g.Go(func() error { return c.goOn(ctx, c.tree, c.tree.called(source), c.download(ctx, source, name, e)) })
 	}
 	return nil
 }
@@ -492,8 +498,12 @@ func (c *copier) download(ctx context.Context, from, to string, e Entry) error {
 	}
 	c.o.Begin(from, e.Size)
 	part := partName(to, c.tree.name+":"+from+e.ETag, e.Size, e.Time)
-	if err := c.fetch(ctx, from, part, e); err != nil {
+	lost := &lostRanges{}
+	if err := c.fetch(ctx, from, part, e, lost); err != nil {
 		return err
+	}
+	if lost.cause != nil {
+		return c.keepDamaged(from, part, to, lost)
 	}
 	if err := setLocal(part, c.attrsFrom(e)); err != nil {
 		return err
@@ -526,7 +536,7 @@ func (c *copier) downloadLink(to string, e Entry) error {
 }
 
 // fetch brings a file's bytes into a local one, which may have some already.
-func (c *copier) fetch(ctx context.Context, from, part string, e Entry) (err error) {
+func (c *copier) fetch(ctx context.Context, from, part string, e Entry, lost *lostRanges) (err error) {
 	f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE|host.NoFollow, 0o600)
 	if err != nil {
 		return local(err)
@@ -538,7 +548,7 @@ func (c *copier) fetch(ctx context.Context, from, part string, e Entry) (err err
 	}
 	var sums []uint32
 	if st.Size() > 0 {
-		if sums, err = c.tree.Sums(ctx, from); err != nil {
+		if sums, err = c.tree.Sums(ctx, from); err != nil && !c.readsAround(err) {
 			return err
 		}
 	}
@@ -551,7 +561,7 @@ func (c *copier) fetch(ctx context.Context, from, part string, e Entry) (err err
 				return nil
 			}
 		}
-		if err := c.try(ctx, func() error { return c.tree.ReadPiece(ctx, from, buf, off, e.ETag) }); err != nil {
+		if err := c.readPiece(ctx, from, buf, off, e.ETag, lost); err != nil {
 			return err
 		}
 		_, err := f.WriteAt(buf, off)

@@ -91,9 +91,10 @@ func DownloadTo(ctx context.Context, t *Tree, from string, w io.Writer, o CopyOp
 		turns[i] = make(chan struct{}, 1)
 	}
 	turns[0] <- struct{}{}
-	return c.pieces(ctx, e.Size, func(ctx context.Context, no int, off, n int64) error {
+	lost := &lostRanges{}
+	err = c.pieces(ctx, e.Size, func(ctx context.Context, no int, off, n int64) error {
 		buf := make([]byte, n)
-		if err := c.try(ctx, func() error { return t.ReadPiece(ctx, from, buf, off, e.ETag) }); err != nil {
+		if err := c.readPiece(ctx, from, buf, off, e.ETag, lost); err != nil {
 			return err
 		}
 		select {
@@ -108,4 +109,8 @@ func DownloadTo(ctx context.Context, t *Tree, from string, w io.Writer, o CopyOp
 		turns[(no+1)%len(turns)] <- struct{}{}
 		return nil
 	})
+	if err == nil && lost.cause != nil {
+		c.o.Lost(lost.loss(t.called(from), ""))
+	}
+	return err
 }

@@ -12,16 +12,24 @@ import (
 // server.
 func Within(ctx context.Context, src *Tree, from string, dst *Tree, to string, o CopyOptions) (Copied, error) {
 	c := newCopier(dst, o)
+	done, err := c.copyWithin(ctx, src, from, to)
+	if err != nil && o.Lost != nil {
+		return c.salvageWithin(ctx, src, from, to, err)
+	}
+	return done, err
+}
+
+func (c *copier) copyWithin(ctx context.Context, src *Tree, from, to string) (Copied, error) {
 	u, err := src.Usage(ctx, from)
 	if err != nil {
 		return Copied{}, err
 	}
 	c.o.Begin(from, u.Size)
-	if err := src.CopyTo(ctx, from, dst, to); err != nil {
+	if err := src.CopyTo(ctx, from, c.tree, to); err != nil {
 		return Copied{}, err
 	}
 	c.o.Add(u.Size)
-	if o.Verify {
+	if c.o.Verify {
 		err = c.verifyWithin(ctx, src, from, to)
 	}
 	return Copied{Files: u.Files, Bytes: u.Size}, err

@@ -182,12 +182,18 @@ func (s *Frontend) importFiles(ctx context.Context, local *route.Local, q dbtran
 }
 
 func exportFile(ctx context.Context, local *route.Local, q dbtransfer.Request, conn *dbtransfer.Conn, nc net.Conn) (dbtransfer.Result, error) {
-	number, export := max(q.Number, 0), resp.Export
-	if q.Valkey {
-		export = resp.ExportForValkey
+	res := dbtransfer.Result{Database: max(q.Number, 0)}
+	o := resp.ExportOptions{Number: res.Database, ForValkey: q.Valkey}
+	if q.AllowHoles {
+		o.Lost = func(what string) {
+			if res.Losses++; res.Losses <= dbtransfer.MaxLost {
+				res.Lost = append(res.Lost, what)
+			}
+		}
 	}
-	done, err := export(ctx, local.Engine.(*db.DB), number, conn, func() { _ = nc.Close() })
-	return dbtransfer.Result{Database: number, Keys: done.Keys, Libraries: done.Libraries}, err
+	done, err := resp.Export(ctx, local.Engine.(*db.DB), o, conn, func() { _ = nc.Close() })
+	res.Keys, res.Libraries = done.Keys, done.Libraries
+	return res, err
 }
 
 // replace implements resp.Options.Replace.

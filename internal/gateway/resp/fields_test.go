@@ -218,7 +218,7 @@ func TestFieldsDoNotExpireDuringAnImport(t *testing.T) {
 	}
 	var valkey bytes.Buffer
 	redis, err := o.export()
-	_, other := resp.ExportForValkey(t.Context(), o.shelf.get("db0"), 0, &valkey, func() {})
+	_, other := resp.Export(t.Context(), o.shelf.get("db0"), resp.ExportOptions{ForValkey: true}, &valkey, func() {})
 	if err := errors.Join(err, other); err != nil {
 		t.Fatal(err)
 	}
@@ -353,11 +353,8 @@ func TestFieldsThroughRealServers(t *testing.T) {
 			}
 		}
 		exported := func() *rdbtest.Server {
-			export, file := resp.Export, bytes.Buffer{}
-			if valkey {
-				export = resp.ExportForValkey
-			}
-			if _, err := export(t.Context(), o.shelf.get("db0"), 0, &file, func() {}); err != nil {
+			var file bytes.Buffer
+			if _, err := resp.Export(t.Context(), o.shelf.get("db0"), resp.ExportOptions{ForValkey: valkey}, &file, func() {}); err != nil {
 				t.Fatal(err)
 			}
 			return rdbtest.Start(t, program, file.Bytes())

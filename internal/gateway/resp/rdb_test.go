@@ -82,7 +82,7 @@ func (o *ours) mustLoad(options resp.ImportOptions, files ...[]byte) resp.Import
 
 func (o *ours) export() ([]byte, error) {
 	var file bytes.Buffer
-	_, err := resp.Export(o.t.Context(), o.shelf.get("db0"), 0, &file, func() {})
+	_, err := resp.Export(o.t.Context(), o.shelf.get("db0"), resp.ExportOptions{}, &file, func() {})
 	return file.Bytes(), err
 }
 
@@ -325,7 +325,7 @@ func TestExportIsASnapshot(t *testing.T) {
 	o.Must("SET", "a", strings.Repeat("x", 1<<20))
 	o.Run("RPUSH z before")
 	var file []byte
-	_, err := resp.Export(t.Context(), o.shelf.get("db0"), 0, writerFunc(func(p []byte) (int, error) {
+	_, err := resp.Export(t.Context(), o.shelf.get("db0"), resp.ExportOptions{}, writerFunc(func(p []byte) (int, error) {
 		o.Run("RPUSH z during\nSET new 1\nSETRANGE a 1000000 y")
 		file = append(file, p...)
 		return len(p), nil
@@ -343,7 +343,7 @@ func TestClosingADatabaseEndsAStalledExport(t *testing.T) {
 	o := startOurs(t)
 	o.Run("SET a 1")
 	d, aborted, closed := o.shelf.get("db0"), make(chan struct{}), make(chan error, 1)
-	_, err := resp.Export(t.Context(), d, 0, writerFunc(func([]byte) (int, error) {
+	_, err := resp.Export(t.Context(), d, resp.ExportOptions{}, writerFunc(func([]byte) (int, error) {
 		go func() { closed <- d.Close(t.Context()) }()
 		<-aborted
 		return 0, io.ErrClosedPipe

@@ -24,32 +24,40 @@ type Exported struct {
 	Libraries int64
 }
 
-// Export writes a database as it is now as an RDB file, in which it has the given number. The
-// database cannot close before a write has returned, so abort is called when a write that waits
-// must give up.
-func Export(ctx context.Context, d *db.DB, number int64, out io.Writer, abort func()) (Exported, error) {
-	return export(ctx, d, number, false, out, abort)
+// ExportOptions say how Export writes a database.
+type ExportOptions struct {
+	Number    int64 // The keys get this database number in the file.
+	ForValkey bool  // The expiry of hash fields, if there is any, is in Valkey's encoding.
+	// Lost, if it is set, gets a description of each part that cannot be read. The export then goes on.
+	Lost func(what string)
 }
 
-// ExportForValkey is Export with the expiry of hash fields, if there is any, in Valkey's encoding.
-func ExportForValkey(ctx context.Context, d *db.DB, number int64, out io.Writer, abort func()) (Exported, error) {
-	return export(ctx, d, number, true, out, abort)
-}
-
-func export(ctx context.Context, d *db.DB, number int64, forValkey bool, out io.Writer, abort func()) (done Exported, err error) {
+// Export writes a database as it is now as an RDB file. The database cannot close before a write
+// has returned, so abort is called when a write that waits must give up.
+func Export(ctx context.Context, d *db.DB, o ExportOptions, out io.Writer, abort func()) (done Exported, err error) {
 	err = d.Snapshot(ctx, func(ctx context.Context, s *db.Snapshot) (err error) {
 		defer context.AfterFunc(ctx, abort)()
 		w := rdb.NewWriter(out)
-		if s.FieldsExpire() {
-			w.BeginTimed(forValkey)
+		var timed bool
+		var libraries map[string]string
+		if o.Lost == nil {
+			timed, libraries = s.FieldsExpire(), s.Libraries()
+		} else {
+			timed, libraries = salvageHeader(s, o.Lost)
+		}
+		if timed {
+			w.BeginTimed(o.ForValkey)
 		} else {
 			w.Begin()
 		}
-		libraries := s.Libraries()
 		for _, name := range slices.Sorted(maps.Keys(libraries)) {
 			w.Library([]byte(libraries[name]))
 		}
-		if done.Keys, err = saveKeys(w, d, s, number); err == nil {
+		keys := s.Keys
+		if o.Lost != nil {
+			keys = readableKeys(ctx, d, s, o.Lost)
+		}
+		if done.Keys, err = saveSomeKeys(w, d, s, o.Number, keys); err == nil {
 			err = w.End()
 		}
 		done.Libraries = int64(len(libraries))
@@ -60,7 +68,14 @@ func export(ctx context.Context, d *db.DB, number int64, forValkey bool, out io.
 
 // saveKeys writes all keys of a snapshot as the database with a number.
 func saveKeys(w *rdb.Writer, d *db.DB, s *db.Snapshot, number int64) (keys int64, err error) {
-	err = s.Keys(func(tx *db.Tx, kind db.Kind, name []byte) error {
+	return saveSomeKeys(w, d, s, number, s.Keys)
+}
+
+// keyWalk calls a function for keys of a snapshot, as db.Snapshot.Keys does.
+type keyWalk = func(func(tx *db.Tx, kind db.Kind, name []byte) error) error
+
+func saveSomeKeys(w *rdb.Writer, d *db.DB, s *db.Snapshot, number int64, each keyWalk) (keys int64, err error) {
+	err = each(func(tx *db.Tx, kind db.Kind, name []byte) error {
 		if s.Shared(kind, name) {
 			return fmt.Errorf("key %.200q has values of several types, and Redis allows one: %w", name, atoll.ErrUnsupported)
 		}

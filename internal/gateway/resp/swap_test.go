@@ -39,7 +39,7 @@ func (s *shelf) swapper(o resp.Options) func(context.Context, string, string, st
 
 func (s *shelf) copyOf(ctx context.Context, from *db.DB) (*db.DB, error) {
 	var file bytes.Buffer
-	if _, err := resp.Export(ctx, from, 0, &file, func() {}); err != nil {
+	if _, err := resp.Export(ctx, from, resp.ExportOptions{}, &file, func() {}); err != nil {
 		return nil, err
 	}
 	to, err := db.OpenMemory(db.Options{})

@@ -51,7 +51,7 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 	from, to := tx.gaps.narrow(lo, hi)
 	p, err := tx.newIter(from, to)
 	if err != nil {
-		tx.db.fail(fmt.Errorf("walk: %w", err))
+		tx.readFailed(fmt.Errorf("walk: %w", err))
 		return it
 	}
 	it.p, it.batches = p, tx.batches
@@ -87,7 +87,7 @@ func (tx *Tx) closeIdle() {
 
 func (tx *Tx) closeIter(p *pebble.Iterator) {
 	if err := p.Close(); err != nil {
-		tx.db.fail(fmt.Errorf("walk: %w", err))
+		tx.readFailed(fmt.Errorf("walk: %w", err))
 	}
 }
 

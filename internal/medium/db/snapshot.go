@@ -59,10 +59,17 @@ func (s *Snapshot) Libraries() map[string]string { return s.view.Libraries() }
 // Keys calls fn for each key that had not expired, until it fails. Through tx, fn may read that
 // key and must change nothing.
 func (s *Snapshot) Keys(fn func(tx *Tx, kind Kind, name []byte) error) error {
+	return s.keys(s.view.walk([]byte{prefixRow}, []byte{prefixRow + 1}, false), nil, fn)
+}
+
+// keys is Keys for the rows of an iterator, which it closes. It copies each row's storage key to last, unless that is nil.
+func (s *Snapshot) keys(it *iter, last *[]byte, fn func(tx *Tx, kind Kind, name []byte) error) error {
 	tx := &s.view
-	it := tx.walk([]byte{prefixRow}, []byte{prefixRow + 1}, false)
 	defer it.close()
 	for tx.db.Err() == nil && it.next() {
+		if last != nil {
+			*last = append((*last)[:0], it.key...)
+		}
 		w, err := decodeRow(it.val)
 		if err != nil {
 			return fmt.Errorf("key %q: %w", it.key[2:], err)

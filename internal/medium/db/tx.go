@@ -40,6 +40,8 @@ type Tx struct {
 	withheld  []Event // its events
 	undo      undo
 
+	trial *error // In Snapshot.Try, it gets the first read error.
+
 	firstRow firstRow
 	gaps     gaps             // nil but in turns of the database itself
 	idle     *pebble.Iterator // of the last walk in this turn, if the index has not changed since
@@ -193,7 +195,7 @@ func (tx *Tx) fetch(key []byte) []byte {
 	tx.waited(time.Since(begun))
 	if err != nil {
 		if !errors.Is(err, pebble.ErrNotFound) {
-			tx.db.fail(fmt.Errorf("read a record: %w", err))
+			tx.readFailed(fmt.Errorf("read a record: %w", err))
 		} else if tx.shelf != nil {
 			tx.shelf.put(key, nil)
 			tx.lacked()
