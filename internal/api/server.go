@@ -47,6 +47,7 @@ type Backend interface {
 	ResizeVolume(ctx context.Context, name string, size int64, shrink bool) (*atollv1.Volume, error)
 	SetRedundancy(ctx context.Context, req *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
 	RecoverVolume(ctx context.Context, req *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)
+	SalvageVolume(ctx context.Context, req *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error)
 	MoveVolume(ctx context.Context, req *atollv1.MoveVolumeRequest) (*atollv1.Volume, error)
 	AttachVolume(ctx context.Context, req *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error)
 	FenceVolume(ctx context.Context, req *atollv1.FenceVolumeRequest) (*atollv1.FenceVolumeResponse, error)

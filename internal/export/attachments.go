@@ -40,9 +40,36 @@ type Attachment struct {
 // Attachments returns the attachments that a record lists.
 func Attachments(rec catalog.Medium) (list []Attachment) {
 	if text := settings.Attachments.Of(rec); text != "" {
-		_ = json.Unmarshal([]byte(text), &list) // Only storeAttachments writes the text.
+		_ = json.Unmarshal([]byte(text), &list) // Only setAttachments writes the text.
 	}
 	return list
+}
+
+func setAttachments(rec *catalog.Medium, list []Attachment) {
+	var text []byte
+	if len(list) > 0 {
+		text, _ = json.Marshal(list) // Encoding these types cannot fail.
+	}
+	settings.Attachments.Set(rec, string(text))
+}
+
+// splitAttachments takes an attachment out of a list, or all if id is zero.
+func splitAttachments(list []Attachment, id atoll.UUID) (kept, taken []Attachment) {
+	for _, a := range list {
+		if id.IsZero() || a.ID == id {
+			taken = append(taken, a)
+		} else {
+			kept = append(kept, a)
+		}
+	}
+	return kept, taken
+}
+
+// RemoveAttachments is Volume.Fence on the record of a volume that is not open.
+func RemoveAttachments(rec *catalog.Medium, id atoll.UUID) []Attachment {
+	kept, removed := splitAttachments(Attachments(*rec), id)
+	setAttachments(rec, kept)
+	return removed
 }
 
 // RequireRecorded returns nbd.ErrDetached for an attachment that was fenced.
@@ -150,11 +177,7 @@ func (v *Volume) withAttachments(ctx context.Context, fn func(catalog.Medium) er
 func (v *Volume) storeAttachments(ctx context.Context, change func([]Attachment) []Attachment) error {
 	var stored catalog.Medium
 	err := v.handle.Medium().Update(ctx, func(m *catalog.Medium) {
-		var text []byte
-		if list := change(Attachments(*m)); len(list) > 0 {
-			text, _ = json.Marshal(list) // Encoding these types cannot fail.
-		}
-		settings.Attachments.Set(m, string(text))
+		setAttachments(m, change(Attachments(*m)))
 		stored = *m
 	})
 	if err != nil {
@@ -214,14 +237,7 @@ func (v *Volume) Fence(ctx context.Context, id atoll.UUID) (fenced []Attachment,
 // fence is Fence for a caller that holds v.attached.lock.
 func (v *Volume) fence(ctx context.Context, id atoll.UUID) (fenced []Attachment, err error) {
 	err = v.storeAttachments(ctx, func(list []Attachment) (kept []Attachment) {
-		fenced = nil
-		for _, a := range list {
-			if id.IsZero() || a.ID == id {
-				fenced = append(fenced, a)
-			} else {
-				kept = append(kept, a)
-			}
-		}
+		kept, fenced = splitAttachments(list, id)
 		return kept
 	})
 	return fenced, err

@@ -25,7 +25,7 @@ func TestFailedReadRecordsDamage(t *testing.T) {
 		damaged bool
 	}{
 		"all damaged": {faults{spoil, spoil, spoil}, atoll.ErrCorrupt, true},
-		"all missing": {faults{remove, remove, remove}, atoll.ErrNotExist, true},
+		"all missing": {faults{remove, remove, remove}, atoll.ErrCorrupt, true},
 		"one is down": {faults{spoil, remove, stop}, atoll.ErrUnavailable, false},
 		"one is left": {faults{spoil, remove, keep}, nil, false},
 	} {

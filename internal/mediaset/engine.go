@@ -271,7 +271,7 @@ func (i *EngineSlot) importer() *Exclusive {
 type restart struct {
 	by         *Exclusive                  // The caller holds this Exclusive, if any.
 	discard    bool                        // The engine ends without writing.
-	meanwhile  func(context.Context) error // This runs, if it is set, while no engine is open.
+	meanwhile  func(context.Context) error // This runs, if it is set, while no engine is open. It may open the next.
 	stayClosed bool
 }
 
@@ -314,7 +314,7 @@ func (o *Handle) restartEngine(ctx context.Context, r restart) (err error) {
 		err = r.meanwhile(ctx)
 	}
 	unusable := r.discard && err != nil // The pages are neither the old nor the new ones.
-	if i.reopen == nil || r.stayClosed || unusable {
+	if i.reopen == nil || r.stayClosed || unusable || i.engine != nil {
 		return err
 	}
 	i.restored = true

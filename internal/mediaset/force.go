@@ -51,6 +51,8 @@ func forceHint(st *catalog.State, name string, d *stream.DoubtError) string {
 	hint := "start the servers of the missing nodes (\"atoll node ls\")"
 	if d.Forcible {
 		hint += fmt.Sprintf("; if none can come back: %q opens it from the remaining replica", "atoll volume recover "+name)
+	} else {
+		hint += "; if all are up, " + salvageHint(name)
 	}
 	return hint
 }

@@ -3,6 +3,7 @@ package mediaset
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -63,9 +64,37 @@ func (o *Handle) Backup(ctx context.Context, opts volume.BackupOptions) (medium.
 	return made[0], nil
 }
 
-// Restore makes a version the medium's present state.
+// Restore makes a version the medium's present state. It changes nothing if the version's file system or database does not open.
 func (o *Handle) Restore(ctx context.Context, number uint64) error {
-	return o.restartEngine(ctx, restart{meanwhile: func(ctx context.Context) error { return o.volume.Restore(ctx, number) }})
+	return o.RestoreSaved(ctx, number, 0)
+}
+
+// RestoreSaved is Restore after the present state was saved as a version, which it deletes if it changes nothing.
+func (o *Handle) RestoreSaved(ctx context.Context, number, saved uint64) error {
+	i := &o.slot
+	return o.restartEngine(ctx, restart{meanwhile: func(ctx context.Context) error {
+		if i.reopen == nil {
+			return o.volume.Restore(ctx, number)
+		}
+		return restoreIf(ctx, o.volume, number, saved, func() (err error) {
+			i.restored = true
+			i.engine, err = i.reopen(ctx)
+			return err
+		})
+	}})
+}
+
+// restoreIf is volume.RestoreIf. If that goes back, it deletes the version saved, unless that is 0.
+func restoreIf(ctx context.Context, vol *volume.Volume, number, saved uint64, accept func() error) error {
+	undone, err := vol.RestoreIf(ctx, number, accept)
+	if !undone {
+		return err
+	}
+	err = fmt.Errorf("version %d does not open, so nothing was restored: %w", number, err)
+	if saved != 0 {
+		err = errors.Join(err, vol.DeleteVersion(ctx, saved))
+	}
+	return err
 }
 
 // State is what an open volume's versions are.

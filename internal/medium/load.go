@@ -12,8 +12,8 @@ import (
 )
 
 // loadManifest fills the table from the manifest and the head.
-func (m *Medium) loadManifest(ctx context.Context) error {
-	h, info := m.own.head(), m.Info()
+func (m *Medium) loadManifest(ctx context.Context, h catalog.Head) error {
+	info := m.Info()
 	base := info.Base()
 	man := &manifest{Medium: m.id, Mark: Mark{Ordinal: base, Seq: 1, Bulk: base}}
 	if h.Manifest != nil {
@@ -127,8 +127,10 @@ func (m *Medium) loadRemaps(ctx context.Context) error {
 			for o := range todo {
 				r, err := readRemap(m.id, o, refs[o], func(r Ref) ([]byte, error) { return m.readOwn(ctx, r) })
 				if err != nil {
-					errs[i] = err
-					return
+					if errs[i] = m.salvageRemap(o, err); errs[i] != nil {
+						return
+					}
+					continue
 				}
 				m.mu.Lock()
 				m.table.setRemap(o, refs[o], r)

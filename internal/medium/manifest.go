@@ -599,7 +599,8 @@ func (m *Medium) appendOwnAll(ctx context.Context, lane catalog.Lane, list []own
 
 // readOwn reads a record of this package and checks it against its reference.
 func (m *Medium) readOwn(ctx context.Context, r Ref) ([]byte, error) {
-	return readRecord(ctx, m.opts.Nodes, m.id, r)
+	p, err := readRecord(ctx, m.opts.Nodes, m.id, r)
+	return p, m.orLost(r.segment(m.id), err)
 }
 
 // manifest returns the manifest in force. It is never changed.

@@ -37,6 +37,8 @@ type Options struct {
 	// Force has Open go on, on an operator's word, where only one copy of a segment
 	// is left and may lack the last writes (stream.Force).
 	Force bool
+	// Salvage has Open and Replay go on past damage, on an operator's word. Force then accepts only an intact replica.
+	Salvage Salvage
 	// Patient reports whether appends and reads wait for a lease in doubt for
 	// stream.MaxOutage instead of atoll.RequestTimeout. Nil: never.
 	Patient func() bool
@@ -126,6 +128,11 @@ type Medium struct {
 	wg     sync.WaitGroup
 
 	minimumUsed chan struct{} // minimumUsed wakes followMinimum.
+
+	// Only Open and Replay change these fields, under Options.Salvage.
+	loss      Loss
+	cut       []atoll.Ordinal // These segments were sealed where their damage begins.
+	assessing bool            // Nothing is sealed or stored.
 
 	mu struct {
 		sync.Mutex // guards the table too; memory work only

@@ -133,6 +133,9 @@ func (m *Medium) recover(ctx context.Context, admit func() error) error {
 		return err
 	}
 	m.line.Store(newLine(m.opts, rec))
+	if m.opts.Salvage != 0 {
+		return m.salvage(ctx)
+	}
 	if h := m.own.head(); len(h.Unsealed) > 0 {
 		sealed, err := recoverUnsealed(ctx, m.opts.Nodes, h, m.opts.Force)
 		if err != nil {
@@ -143,5 +146,5 @@ func (m *Medium) recover(ctx context.Context, admit func() error) error {
 			return err
 		}
 	}
-	return m.loadManifest(ctx)
+	return m.loadManifest(ctx, m.own.head())
 }

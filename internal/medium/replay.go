@@ -60,7 +60,7 @@ func (m *Medium) scan(ctx context.Context, fn func(Record) error) error {
 		if s.Seg.Ordinal == mark.Ordinal {
 			from = mark.Block
 		}
-		if err := r.segment(ctx, s, from); err != nil {
+		if err := m.salvageReplay(&r, s, from, r.segment(ctx, s, from)); err != nil {
 			return err
 		}
 		blocks += int64(s.Length - min(from, s.Length))
@@ -128,7 +128,7 @@ func (r *replayer) segment(ctx context.Context, s catalog.Sealed, from atoll.Blo
 		err = fmt.Errorf("batches end at block %d of %d: %w", at, s.Length, atoll.ErrCorrupt)
 	}
 	if err != nil {
-		return fmt.Errorf("replay segment %v: %w", s.Seg, err)
+		return fmt.Errorf("replay segment %v: %w", s.Seg, r.m.orLost(s.Seg, err))
 	}
 	return nil
 }

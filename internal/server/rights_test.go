@@ -146,6 +146,7 @@ func testRights(t *testing.T) {
 		{false, false, &atollv1.GetLoadRequest{}},
 		{false, false, &atollv1.HoldGroupRequest{}},
 		{false, false, &atollv1.RecoverVolumeRequest{Name: "disk"}},
+		{false, false, &atollv1.SalvageVolumeRequest{Name: "disk"}},
 		{false, false, &atollv1.MoveVolumeRequest{Name: "disk"}},
 		{true, false, &atollv1.AttachVolumeRequest{Name: "disk"}},
 		{true, false, &atollv1.FenceVolumeRequest{Name: "disk"}},

@@ -61,6 +61,9 @@ func (b *Backend) fenceVolumeHere(ctx context.Context, rec catalog.Medium, r *at
 		fenced, err = export.Of(o).Fence(ctx, id)
 		return err
 	})
+	if mediaset.Unopenable(err) {
+		fenced, err = b.fenceUnopenable(ctx, rec, id)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -131,7 +131,7 @@ func describeCall(c api.Call) (spec, text, related string) {
 	case *atollv1.SetLimitsRequest, *atollv1.SetPropertiesRequest:
 		return c.Object, c.What + " of {kind}", ""
 	case *atollv1.MoveVolumeRequest, *atollv1.RecoverVolumeRequest, *atollv1.AttachVolumeRequest, *atollv1.FenceVolumeRequest,
-		*atollv1.FreezeVolumeRequest, *atollv1.ThawVolumeRequest:
+		*atollv1.FreezeVolumeRequest, *atollv1.ThawVolumeRequest, *atollv1.SalvageVolumeRequest:
 		return c.Object, strings.Replace(c.What, "volume", "{kind}", 1), ""
 	case *atollv1.EncryptVolumeRequest:
 		return q.Name, "encrypt {kind}", ""

@@ -44,6 +44,9 @@ func (b *Backend) cloneVersionHere(ctx context.Context, rec catalog.Medium, r *a
 		made, err = b.clone(ctx, o, rec, spec, r)
 		return err
 	})
+	if mediaset.Unopenable(err) && !spec.IsZero() {
+		made, err = b.cloneUnopenable(ctx, rec, spec, r, err)
+	}
 	if err != nil {
 		return nil, naming.Taken("clone "+r.Source+" to", r.Name, err)
 	}
@@ -59,8 +62,7 @@ func (b *Backend) clone(ctx context.Context, o *mediaset.Handle, rec catalog.Med
 	if _, err := b.cat.Entry(ctx, r.Name); err == nil { // Checking early avoids making a needless version.
 		return catalog.Medium{}, fmt.Errorf("clone %q to %q: %w", r.Source, r.Name, atoll.ErrExist)
 	}
-	m := catalog.Medium{Name: r.Name, Kind: rec.Kind, Owner: cmp.Or(r.Owner, rec.Owner)}
-	err := settings.Clone(&m, settings.WithBucketOf(o.Medium().Info(), rec), settings.Settings{Cache: settings.CacheMode(r.Cache)}, r.Properties)
+	m, err := newClone(o.Medium().Info(), rec, r)
 	if err != nil {
 		return catalog.Medium{}, err
 	}
@@ -79,6 +81,13 @@ func (b *Backend) clone(ctx context.Context, o *mediaset.Handle, rec catalog.Med
 	}
 	m.Size = v.Size
 	return medium.Clone(ctx, b.volumes.MediumOptions(), o.Medium(), v.Number, m)
+}
+
+// newClone returns the record of a clone of rec. open is that medium's record as its primary has it.
+func newClone(open, rec catalog.Medium, r *atollv1.CloneVersionRequest) (catalog.Medium, error) {
+	m := catalog.Medium{Name: r.Name, Kind: rec.Kind, Owner: cmp.Or(r.Owner, rec.Owner)}
+	err := settings.Clone(&m, settings.WithBucketOf(open, rec), settings.Settings{Cache: settings.CacheMode(r.Cache)}, r.Properties)
+	return m, err
 }
 
 // shorten cuts a name for a memo.

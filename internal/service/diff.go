@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/naming"
 )
 
@@ -49,7 +50,14 @@ func (b *Backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*a
 	if r.Keys {
 		return b.diffKeys(ctx, name, r, send)
 	}
-	return b.useState(ctx, rec, to, func(o *mediaset.Handle, to medium.VersionSpec) error { return diff(ctx, o, from, to, r, send) })
+	err = b.useState(ctx, rec, to, func(o *mediaset.Handle, to medium.VersionSpec) error {
+		resolve := func(spec medium.VersionSpec) (medium.Version, error) { return mediaset.Resolve(o, spec) }
+		return diff(ctx, o.Volume(), resolve, from, to, r, send)
+	})
+	if mediaset.Unopenable(err) && !to.IsZero() {
+		return b.diffUnopenable(ctx, rec, from, to, r, send, err)
+	}
+	return err
 }
 
 // diffKeys sends which keys differ between two states of a database.
@@ -106,17 +114,17 @@ const (
 )
 
 // diff sends what differs between two states of an open volume.
-func diff(ctx context.Context, o *mediaset.Handle, fromSpec, toSpec medium.VersionSpec, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
+func diff(ctx context.Context, vol *volume.Volume, resolve func(medium.VersionSpec) (medium.Version, error), fromSpec, toSpec medium.VersionSpec, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
 	var from, to medium.Version
 	var err error
-	size := o.Volume().Size()
+	size := vol.Size()
 	if !fromSpec.IsZero() {
-		if from, err = mediaset.Resolve(o, fromSpec); err != nil {
+		if from, err = resolve(fromSpec); err != nil {
 			return err
 		}
 	}
 	if !toSpec.IsZero() {
-		if to, err = mediaset.Resolve(o, toSpec); err != nil {
+		if to, err = resolve(toSpec); err != nil {
 			return err
 		}
 		size = to.Size
@@ -141,7 +149,7 @@ func diff(ctx context.Context, o *mediaset.Handle, fromSpec, toSpec medium.Versi
 		}
 		return bad == nil
 	}
-	err = o.Volume().Diff(ctx, from.Number, to.Number, r.Offset, n, func(off, n int64, zero bool) bool {
+	err = vol.Diff(ctx, from.Number, to.Number, r.Offset, n, func(off, n int64, zero bool) bool {
 		batch = append(batch, &atollv1.Extent{Offset: off, Length: n, Zero: zero})
 		return len(batch) < DiffBatch && time.Since(sent) < diffAge || flush()
 	})

@@ -89,6 +89,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.VolumeServiceCheckVolumeProcedure, who: users, medium: "name", rule: rule(rights.checkVolume), primary: find((*Backend).findToCheck)},
 		{procedure: rpcs.VolumeServiceSetRedundancyProcedure, who: owner, medium: "name", primary: find((*Backend).findForRedundancy)},
 		{procedure: rpcs.VolumeServiceRecoverVolumeProcedure, who: admins, medium: "name"},
+		{procedure: rpcs.VolumeServiceSalvageVolumeProcedure, who: admins, medium: "name", primary: (*Backend).findMedium},
 		{procedure: rpcs.VolumeServiceMoveVolumeProcedure, who: admins, medium: "name", primary: find((*Backend).findToMove)},
 		{procedure: rpcs.VolumeServiceAttachVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findVolume},
 		{procedure: rpcs.VolumeServiceFenceVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findVolume},

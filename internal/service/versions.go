@@ -217,25 +217,35 @@ func (b *Backend) findWithVersions(ctx context.Context, name string, r *atollv1.
 // listVersionsHere is ListVersions at the primary.
 func (b *Backend) listVersionsHere(ctx context.Context, rec catalog.Medium, r *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error) {
 	o, err := b.volumes.Acquire(ctx, rec)
+	if mediaset.Unopenable(err) && !r.Exact {
+		return b.listUnopenable(ctx, rec, r, err)
+	}
 	if err != nil {
 		return nil, err
 	}
 	defer o.Release()
+	if r.Exact {
+		return b.listVersions(ctx, rec, o.State(), r.All, o.Volume())
+	}
+	return b.listVersions(ctx, rec, o.State(), r.All, nil)
+}
+
+// listVersions describes the versions in st. It measures what each holds alone in exact, unless that is nil.
+func (b *Backend) listVersions(ctx context.Context, rec catalog.Medium, st medium.State, all bool, exact *volume.Volume) (*atollv1.ListVersionsResponse, error) {
 	children, err := b.clones(ctx, rec.ID)
 	if err != nil {
 		return nil, err
 	}
-	st := o.State()
 	out := &atollv1.ListVersionsResponse{CurParent: st.CurParent, Release: st.Release}
 	if last, err := st.Resolve(medium.VersionSpec{Last: true}); err == nil {
 		out.Last = last.Number
 	}
 	for _, v := range st.Versions {
-		if v.Hidden() && !r.All {
+		if v.Hidden() && !all {
 			continue
 		}
-		if r.Exact {
-			if _, v.Unique, err = o.Volume().Usage(ctx, v.Number); errors.Is(err, atoll.ErrNotExist) {
+		if exact != nil {
+			if _, v.Unique, err = exact.Usage(ctx, v.Number); errors.Is(err, atoll.ErrNotExist) {
 				continue // deleted meanwhile
 			}
 			if err != nil {
@@ -452,20 +462,21 @@ func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r 
 		if err != nil {
 			return err
 		}
-		if spec.Last && v.BeforeRestore() {
-			return api.WithHint(fmt.Errorf("%s has only versions that restores saved; name one by its number: %w", naming.Called(rec), atoll.ErrInvalid),
-				fmt.Sprintf("%q lists them", "atoll versions "+rec.Name))
+		if err := checkRestoreSpec(rec, spec, v); err != nil {
+			return err
+		}
+		if err := b.checkVersionOpens(ctx, rec, v); err != nil {
+			return err
 		}
 		return export.Of(o).WhileDetached(ctx, func() error {
-			if r.Backup {
-				props := versionProps(rec, map[string]string{medium.PropBeforeRestore: "true"})
-				saved, err := o.Backup(ctx, volume.BackupOptions{Memo: "before the restore of " + naming.VersionLabel(v), Props: props})
+			if opts := undoVersion(rec, v, r.Backup); opts != nil {
+				saved, err := o.Backup(ctx, *opts)
 				if err != nil {
 					return err
 				}
 				out.Saved = versionMessage(rec, o.State(), saved, nil)
 			}
-			if err := o.Restore(ctx, v.Number); err != nil {
+			if err := o.RestoreSaved(ctx, v.Number, out.Saved.GetNumber()); err != nil {
 				return err
 			}
 			export.Of(o).ReconnectAttachments()
@@ -473,11 +484,32 @@ func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r 
 			return nil
 		})
 	})
+	if mediaset.Unopenable(err) {
+		out, err = b.restoreUnopenable(ctx, rec, spec, r.Backup, err)
+	}
 	if err != nil {
 		return nil, err
 	}
 	b.log.Info("volume restored", "medium", rec.ID, "name", rec.Name, "ver", out.Version.Number)
 	return out, nil
+}
+
+// checkRestoreSpec refuses "last" if it stands for a version that a restore has saved.
+func checkRestoreSpec(rec catalog.Medium, spec medium.VersionSpec, v medium.Version) error {
+	if spec.Last && v.BeforeRestore() {
+		return api.WithHint(fmt.Errorf("%s has only versions that restores saved; name one by its number: %w", naming.Called(rec), atoll.ErrInvalid),
+			fmt.Sprintf("%q lists them", "atoll versions "+rec.Name))
+	}
+	return nil
+}
+
+// undoVersion describes the version that a restore to v saves, and is nil unless one is wanted.
+func undoVersion(rec catalog.Medium, v medium.Version, wanted bool) *volume.BackupOptions {
+	if !wanted {
+		return nil
+	}
+	props := versionProps(rec, map[string]string{medium.PropBeforeRestore: "true"})
+	return &volume.BackupOptions{Memo: "before the restore of " + naming.VersionLabel(v), Props: props}
 }
 
 // SetSchedule implements api.Versions.

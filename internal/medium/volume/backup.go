@@ -94,13 +94,16 @@ func GroupWith(ctx context.Context, volumes []*Volume, opts []BackupOptions, hol
 // does not count. If even that takes too long, the error says that the restore
 // may have happened when the volume is opened again; writes wait on.
 func (v *Volume) Restore(ctx context.Context, number uint64) error {
-	j := &job{v: v, event: event{
-		Medium: v.id, Target: number, Time: time.Now().UTC(), Flags: medium.FlagInternal | medium.FlagDeleting,
-	}}
 	if number == 0 {
 		return fmt.Errorf("restore volume %v: no version: %w", v.id, atoll.ErrInvalid)
 	}
-	return runJobs(ctx, []*job{j}, nil)
+	return runJobs(ctx, []*job{v.restoreJob(number)}, nil)
+}
+
+func (v *Volume) restoreJob(number uint64) *job {
+	return &job{v: v, event: event{
+		Medium: v.id, Target: number, Time: time.Now().UTC(), Flags: medium.FlagInternal | medium.FlagDeleting,
+	}}
 }
 
 // job is an event on its way.
@@ -116,6 +119,9 @@ type job struct {
 	resting bool // writeback's memory is closed
 	err     error
 	made    medium.Version
+
+	keepFormer bool // The caller gets a hold of the hidden version that has the state before the restore.
+	toHidden   bool // The target is such a version.
 }
 
 // runJobs makes events happen at one moment. All happen or none, but for what
@@ -329,6 +335,9 @@ func (j *job) begin(ctx context.Context) error {
 		v.hist.mu.Unlock()
 		j.event.Size = v.size.Load()
 		j.event.Number = v.store.NewVersionNumber()
+		if j.keepFormer {
+			v.hist.hold(j.event.Number, +1)
+		}
 		j.buf = host.Alloc(atoll.BlockSize)
 		if err = j.event.encode(j.buf.Bytes()); err != nil {
 			j.buf.Release()
@@ -349,7 +358,7 @@ func (j *job) allowed(ctx context.Context) (err error) {
 			return err
 		}
 		p := st.Find(n)
-		if p == nil || p.Flags&medium.FlagDeleting != 0 {
+		if p == nil || p.Flags&medium.FlagDeleting != 0 && !j.toHidden {
 			return fmt.Errorf("version %d: %w", n, atoll.ErrNotExist)
 		}
 		if j.target, err = j.v.source(ctx, n); err == nil {

@@ -3,6 +3,7 @@ package volume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -64,10 +65,13 @@ func (v *Volume) Read(ctx context.Context, p []byte, off int64) error {
 // readFailed returns err, and reports it if it means damage. Without its lease or pin,
 // a reader may only have missed that the blocks were deleted.
 func (v *Volume) readFailed(ctx context.Context, err error) error {
-	if v.opts.OnDamage == nil || v.external != nil || !moved(err) {
+	if v.external != nil || !moved(err) || v.store.Serving(ctx) != nil {
 		return err
 	}
-	if v.store.Serving(ctx) == nil {
+	if errors.Is(err, atoll.ErrNotExist) { // Clients would conclude that their file or key does not exist.
+		err = fmt.Errorf("%v: %w", err, atoll.ErrCorrupt)
+	}
+	if v.opts.OnDamage != nil {
 		v.opts.OnDamage(v.store.Info(), err)
 	}
 	return err

@@ -75,6 +75,8 @@ type Options struct {
 
 	Log     *slog.Logger
 	Metrics *Metrics
+
+	passive bool // Nothing runs in the background.
 }
 
 func (o *Options) defaults() {
@@ -188,7 +190,7 @@ func Open(ctx context.Context, s Store, o Options) (*Volume, error) {
 		v.hist.keeps = n
 		v.ckpt <- struct{}{}
 	}
-	if !o.ReadOnly {
+	if !o.ReadOnly && !o.passive {
 		v.pool.join(v)
 		v.wg.Go(v.checkpoints)
 		v.wg.Go(v.settler)

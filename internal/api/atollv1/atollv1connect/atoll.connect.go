@@ -198,6 +198,9 @@ const (
 	// VolumeServiceRecoverVolumeProcedure is the fully-qualified name of the VolumeService's
 	// RecoverVolume RPC.
 	VolumeServiceRecoverVolumeProcedure = "/atoll.v1.VolumeService/RecoverVolume"
+	// VolumeServiceSalvageVolumeProcedure is the fully-qualified name of the VolumeService's
+	// SalvageVolume RPC.
+	VolumeServiceSalvageVolumeProcedure = "/atoll.v1.VolumeService/SalvageVolume"
 	// VolumeServiceMoveVolumeProcedure is the fully-qualified name of the VolumeService's MoveVolume
 	// RPC.
 	VolumeServiceMoveVolumeProcedure = "/atoll.v1.VolumeService/MoveVolume"
@@ -1719,6 +1722,9 @@ type VolumeServiceClient interface {
 	// RecoverVolume opens a medium whose last writes survive in only one unverified
 	// replica. Durable writes are lost if that replica's disk lost flushed data.
 	RecoverVolume(context.Context, *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)
+	// SalvageVolume permanently gives up the damaged part of a medium's log, or its newest
+	// manifest, so that the rest opens. It refuses a medium that opens.
+	SalvageVolume(context.Context, *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error)
 	// MoveVolume makes another server a medium's primary. NBD and Redis clients stay
 	// connected and wait briefly.
 	MoveVolume(context.Context, *atollv1.MoveVolumeRequest) (*atollv1.Volume, error)
@@ -1803,6 +1809,12 @@ func NewVolumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(volumeServiceMethods.ByName("RecoverVolume")),
 			connect.WithClientOptions(opts...),
 		),
+		salvageVolume: connect.NewClient[atollv1.SalvageVolumeRequest, atollv1.SalvageVolumeResponse](
+			httpClient,
+			baseURL+VolumeServiceSalvageVolumeProcedure,
+			connect.WithSchema(volumeServiceMethods.ByName("SalvageVolume")),
+			connect.WithClientOptions(opts...),
+		),
 		moveVolume: connect.NewClient[atollv1.MoveVolumeRequest, atollv1.Volume](
 			httpClient,
 			baseURL+VolumeServiceMoveVolumeProcedure,
@@ -1853,6 +1865,7 @@ type volumeServiceClient struct {
 	checkVolume   *connect.Client[atollv1.CheckVolumeRequest, atollv1.CheckVolumeResponse]
 	setRedundancy *connect.Client[atollv1.SetRedundancyRequest, atollv1.Volume]
 	recoverVolume *connect.Client[atollv1.RecoverVolumeRequest, atollv1.Volume]
+	salvageVolume *connect.Client[atollv1.SalvageVolumeRequest, atollv1.SalvageVolumeResponse]
 	moveVolume    *connect.Client[atollv1.MoveVolumeRequest, atollv1.Volume]
 	attachVolume  *connect.Client[atollv1.AttachVolumeRequest, atollv1.AttachVolumeResponse]
 	fenceVolume   *connect.Client[atollv1.FenceVolumeRequest, atollv1.FenceVolumeResponse]
@@ -1942,6 +1955,15 @@ func (c *volumeServiceClient) RecoverVolume(ctx context.Context, req *atollv1.Re
 	return nil, err
 }
 
+// SalvageVolume calls atoll.v1.VolumeService.SalvageVolume.
+func (c *volumeServiceClient) SalvageVolume(ctx context.Context, req *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error) {
+	response, err := c.salvageVolume.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // MoveVolume calls atoll.v1.VolumeService.MoveVolume.
 func (c *volumeServiceClient) MoveVolume(ctx context.Context, req *atollv1.MoveVolumeRequest) (*atollv1.Volume, error) {
 	response, err := c.moveVolume.CallUnary(ctx, connect.NewRequest(req))
@@ -2020,6 +2042,9 @@ type VolumeServiceHandler interface {
 	// RecoverVolume opens a medium whose last writes survive in only one unverified
 	// replica. Durable writes are lost if that replica's disk lost flushed data.
 	RecoverVolume(context.Context, *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)
+	// SalvageVolume permanently gives up the damaged part of a medium's log, or its newest
+	// manifest, so that the rest opens. It refuses a medium that opens.
+	SalvageVolume(context.Context, *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error)
 	// MoveVolume makes another server a medium's primary. NBD and Redis clients stay
 	// connected and wait briefly.
 	MoveVolume(context.Context, *atollv1.MoveVolumeRequest) (*atollv1.Volume, error)
@@ -2100,6 +2125,12 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 		connect.WithSchema(volumeServiceMethods.ByName("RecoverVolume")),
 		connect.WithHandlerOptions(opts...),
 	)
+	volumeServiceSalvageVolumeHandler := connect.NewUnaryHandlerSimple(
+		VolumeServiceSalvageVolumeProcedure,
+		svc.SalvageVolume,
+		connect.WithSchema(volumeServiceMethods.ByName("SalvageVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
 	volumeServiceMoveVolumeHandler := connect.NewUnaryHandlerSimple(
 		VolumeServiceMoveVolumeProcedure,
 		svc.MoveVolume,
@@ -2156,6 +2187,8 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 			volumeServiceSetRedundancyHandler.ServeHTTP(w, r)
 		case VolumeServiceRecoverVolumeProcedure:
 			volumeServiceRecoverVolumeHandler.ServeHTTP(w, r)
+		case VolumeServiceSalvageVolumeProcedure:
+			volumeServiceSalvageVolumeHandler.ServeHTTP(w, r)
 		case VolumeServiceMoveVolumeProcedure:
 			volumeServiceMoveVolumeHandler.ServeHTTP(w, r)
 		case VolumeServiceAttachVolumeProcedure:
@@ -2211,6 +2244,10 @@ func (UnimplementedVolumeServiceHandler) SetRedundancy(context.Context, *atollv1
 
 func (UnimplementedVolumeServiceHandler) RecoverVolume(context.Context, *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.RecoverVolume is not implemented"))
+}
+
+func (UnimplementedVolumeServiceHandler) SalvageVolume(context.Context, *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.SalvageVolume is not implemented"))
 }
 
 func (UnimplementedVolumeServiceHandler) MoveVolume(context.Context, *atollv1.MoveVolumeRequest) (*atollv1.Volume, error) {
