@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -291,14 +292,19 @@ If hash fields expire, the file needs Redis 7.4, or with --valkey Valkey 9.`,
 				defer conn.Close()
 				return f.noDirectory(a.Write(f, func(w io.Writer) error { return a.receiveFile(ctx, conn, w, &res) }))
 			})
-			if err != nil || f.Path == "-" {
+			if err != nil {
 				return err
 			}
-			return a.showDBTransfer(res, "exported to")
+			incomplete := a.printLostKeys(res.Result)
+			if f.Path == "-" {
+				return incomplete
+			}
+			return cmp.Or(a.showDBTransfer(res, "exported to"), incomplete)
 		},
 	}
 	cmd.Flags().Int64Var(&q.Number, "db", 0, "number of the Redis database that the keys get in the file")
 	cmd.Flags().BoolVar(&q.Valkey, "valkey", false, "write the expiry of hash fields for Valkey instead of Redis")
+	addAllowHoles(cmd, &q.AllowHoles)
 	return cmd
 }
 

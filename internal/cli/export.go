@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,7 @@ import (
 type FileFlags struct {
 	Path             string
 	resume, checksum bool
+	allowHoles       bool
 	compression      diskimage.Compression
 	warn             bool // if an import would mistake a raw export for another format
 }
@@ -33,6 +35,13 @@ func (f *FileFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.Path, "path", "", "file path, instead of FILE")
 	cmd.Flags().BoolVar(&f.resume, "resume", false, "keep the file if the export fails, and resume from it next time (versions only)")
 	cmd.Flags().BoolVar(&f.checksum, "checksum", false, "write checksums to FILE.crc32c, for \"volume verify\"")
+}
+
+// addForExport also adds the flags that only exports of volumes have.
+func (f *FileFlags) addForExport(cmd *cobra.Command) {
+	f.add(cmd)
+	addAllowHoles(cmd, &f.allowHoles)
+	cmd.MarkFlagsMutuallyExclusive("allow-holes", "resume") // A resumed export would not list the earlier holes.
 }
 
 // args reads the arguments before FILE, and FILE.
@@ -118,21 +127,22 @@ The export is a consistent point-in-time image, even while the volume is in use.
 				a.Hint("%s will be a raw image without versions; --format rbd includes them", f.Path)
 			}
 			var res transfer.Result
+			var salvaged transfer.Salvaged
 			err = a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
 				p := a.NewProgress(s.Name, 0)
-				m := &Image{C: c, Name: s.Name, Conns: t.Conns}
+				m := f.source(&Image{C: c, Name: s.Name, Conns: t.Conns}, &salvaged)
 				res, err = a.exportAs(ctx, m, s, format.Container, f, transfer.ExportOptions{Concurrency: t.Concurrency, Progress: p.Reach, Checksum: f.checksum && versions})
 				p.Done()
 				return a.DidYouMean(ctx, c, s.String(), f.noDirectory(err))
 			})
-			if err != nil || f.Path == "-" {
+			if err != nil {
 				return err
 			}
-			return a.exported(s, f.Path, format, res)
+			return a.exported(s, f.Path, format, res, salvaged.Lost())
 		},
 	}
 	t.add(cmd)
-	f.add(cmd)
+	f.addForExport(cmd)
 	snap.add(cmd)
 	formats.add(cmd, "raw, qcow2 or rbd, or one of them with .gz or .zst (default: by the file's name)")
 	return cmd
@@ -147,7 +157,7 @@ func (a *App) Export(ctx context.Context, m *Image, s Spec, format int, f FileFl
 }
 
 // exportAs writes a volume in a container.
-func (a *App) exportAs(ctx context.Context, m *Image, s Spec, container diskimage.Container, f FileFlags, o transfer.ExportOptions) (res transfer.Result, err error) {
+func (a *App) exportAs(ctx context.Context, m transfer.Image, s Spec, container diskimage.Container, f FileFlags, o transfer.ExportOptions) (res transfer.Result, err error) {
 	if container == diskimage.RBD {
 		err = a.Write(f, func(w io.Writer) (err error) {
 			res, err = transfer.ExportImage(ctx, m, w, o)
@@ -195,18 +205,24 @@ type exportResult struct {
 	Data     int64  `json:"dataBytes"`
 	Versions int    `json:"versions"`
 	Format   string `json:"format,omitempty"`
+
+	Lost []transfer.LostRange `json:"lost,omitempty"`
 }
 
 // exported tells what an export wrote.
-func (a *App) exported(s Spec, path string, format diskimage.Format, res transfer.Result) error {
+func (a *App) exported(s Spec, path string, format diskimage.Format, res transfer.Result, lost []transfer.LostRange) error {
+	incomplete := a.printLostRanges(s, lost)
+	if path == "-" {
+		return incomplete
+	}
 	if a.Output != "table" {
-		return a.Plain(exportResult{s.String(), path, res.Bytes, res.Data, res.Versions, format.String()})
+		return cmp.Or(a.Plain(exportResult{s.String(), path, res.Bytes, res.Data, res.Versions, format.String(), lost}), incomplete)
 	}
 	if format.Container != "" && !format.Literal() {
 		path += " as " + format.String()
 	}
 	fmt.Fprintf(a.Out, "%s: %s exported to %s, %s of data%s\n", s, a.Size(res.Bytes), path, a.Size(res.Data), withVersions(res.Versions))
-	return nil
+	return incomplete
 }
 
 func (a *App) volumeExportDiff() *cobra.Command {
@@ -232,6 +248,7 @@ amount of change. A name that ends in .gz or .zst compresses the diff.`,
 				return err
 			}
 			var res transfer.Result
+			var salvaged transfer.Salvaged
 			err = a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
 				m := &Image{C: c, Name: s.Name, Conns: t.Conns}
 				d := d
@@ -243,20 +260,20 @@ amount of change. A name that ends in .gz or .zst compresses the diff.`,
 				}
 				p := a.NewProgress(s.Name, 0)
 				err = a.Write(f, func(w io.Writer) (err error) {
-					res, err = transfer.ExportDiff(ctx, m, d, w, transfer.ExportOptions{Concurrency: t.Concurrency, Progress: p.Reach})
+					res, err = transfer.ExportDiff(ctx, f.source(m, &salvaged), d, w, transfer.ExportOptions{Concurrency: t.Concurrency, Progress: p.Reach})
 					return err
 				})
 				p.Done()
 				return a.DidYouMean(ctx, c, s.String(), f.noDirectory(err))
 			})
-			if err != nil || f.Path == "-" {
+			if err != nil {
 				return err
 			}
-			return a.exported(s, f.Path, diskimage.Format{}, res)
+			return a.exported(s, f.Path, diskimage.Format{}, res, salvaged.Lost())
 		},
 	}
 	t.add(cmd)
-	f.add(cmd)
+	f.addForExport(cmd)
 	snap.add(cmd)
 	cmd.Flags().StringVar(&d.From, "from-snap", "", "version that the diff starts from (default: an empty volume)")
 	alsoFrom(cmd)

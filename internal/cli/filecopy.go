@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,7 @@ import (
 // copyCommand is "atoll cp".
 func (a *App) copyCommand() *cobra.Command {
 	var o files.CopyOptions
-	var recursive bool
+	var recursive, allowHoles bool
 	cmd := &cobra.Command{
 		Use:   "cp FROM... TO",
 		Short: "Copy files to and from file systems",
@@ -34,7 +35,10 @@ sockets, pipes and devices are skipped.
 A file is copied into TO if that is a directory. A directory is copied as TO, or
 into TO if that ends in a slash. Repeat an interrupted command to resume it:
 files with the same time and content are skipped, and only the missing part of a
-large file is sent. Every chunk is verified by checksum on arrival.`,
+large file is sent. Every chunk is verified by checksum on arrival.
+
+With --allow-holes the copy goes on past files that fail, and lists them. A
+damaged file is downloaded as NAME.atoll-damaged, with zeros for what is lost.`,
 		Example: `  atoll cp ~/pics photos:/2024
   atoll cp 'photos@monday:/2024/*.jpg' .
   tar c src | atoll cp - backups:/src.tar`,
@@ -46,7 +50,7 @@ large file is sent. Every chunk is verified by checksum on arrival.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.copyFiles(cmd, args[:len(args)-1], args[len(args)-1], o)
+			return a.copyFiles(cmd, args[:len(args)-1], args[len(args)-1], o, allowHoles)
 		},
 		ValidArgsFunction: a.completeArgs,
 	}
@@ -55,6 +59,7 @@ large file is sent. Every chunk is verified by checksum on arrival.`,
 	f.BoolVar(&o.All, "all", false, "also copy files that exist with the same time and content")
 	f.BoolVar(&o.Quick, "quick", false, "skip files of the same size and time without comparing their content")
 	f.BoolVar(&o.Verify, "verify", false, "read everything back and compare checksums")
+	addAllowHoles(cmd, &allowHoles)
 	f.BoolVarP(&o.Owners, "archive", "a", false, "preserve owners and groups")
 	f.BoolVarP(&recursive, "recursive", "r", true, "no effect: directories are always copied recursively")
 	_ = f.MarkHidden("recursive") // fails only for a flag that is not there
@@ -67,9 +72,11 @@ type copied struct {
 	Same    int64 `json:"same"`
 	Bytes   int64 `json:"bytes"`
 	Resumed int64 `json:"resumed"`
+
+	Lost []files.Loss `json:"lost,omitempty"`
 }
 
-func (a *App) copyFiles(cmd *cobra.Command, from []string, to string, o files.CopyOptions) error {
+func (a *App) copyFiles(cmd *cobra.Command, from []string, to string, o files.CopyOptions, allowHoles bool) error {
 	if to == "-" && o.Verify {
 		return client.Usagef("standard output cannot be read back; without --verify each chunk is still verified on arrival")
 	}
@@ -86,6 +93,14 @@ func (a *App) copyFiles(cmd *cobra.Command, from []string, to string, o files.Co
 			fmt.Fprintf(a.Err, "%s is not a file, directory or link: skipped\n", client.Printable(name))
 		}
 		job := copyJob{a: a, c: c, o: o, many: len(from) > 1}
+		if allowHoles {
+			job.o.Lost = func(l files.Loss) {
+				warning.Lock()
+				defer warning.Unlock()
+				job.sum.Lost = append(job.sum.Lost, l)
+				a.printFileLoss(l)
+			}
+		}
 		for _, src := range from {
 			s, far := parseFileSpec(src)
 			switch {
@@ -103,18 +118,22 @@ func (a *App) copyFiles(cmd *cobra.Command, from []string, to string, o files.Co
 			}
 		}
 		p.Done()
+		incomplete := exitWithHoles(len(job.sum.Lost) > 0)
 		if to == "-" {
-			return nil
+			return incomplete
 		}
 		if a.Output != "table" {
-			return a.Plain(job.sum)
+			return cmp.Or(a.Plain(job.sum), incomplete)
 		}
 		text := fmt.Sprintf("%s, %s", count(int(job.sum.Files), "file"), a.Size(job.sum.Bytes))
 		if job.sum.Same > 0 {
 			text += fmt.Sprintf("; %d already up to date", job.sum.Same)
 		}
+		if incomplete != nil {
+			text += fmt.Sprintf("; %d lost or damaged", len(job.sum.Lost))
+		}
 		fmt.Fprintln(a.Out, text)
-		return nil
+		return incomplete
 	})
 }
 

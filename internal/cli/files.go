@@ -86,7 +86,7 @@ func (a *App) withPaths(k kind, c *cobra.Command) {
 		})
 	case "restore":
 		c.Use, c.Short = "restore NAME@VERSION[:/PATH]", "Restore a "+k.name+", or files in it, to a version"
-		c.Long += "\n\nWith a path, only that path is restored. A file replaces the current one. A\ndirectory gets back every entry that the version has; newer entries are kept."
+		c.Long += "\n\nWith a path, only that path is restored. A file replaces the current one. A\ndirectory gets back every entry that the version has; newer entries are kept.\nThe whole file system is first saved as a version here too."
 		c.Example += fmt.Sprintf("\n  %s restore photos@monday:/2024/a.jpg", k.command())
 		forPaths(c, a.restoreFiles)
 	case "changes":
@@ -240,23 +240,6 @@ func (a *App) wouldRemove(ctx context.Context, t *files.Tree, s fileSpec, deep b
 	}
 	fmt.Fprintf(a.Out, "would delete %s\n", s)
 	return nil
-}
-
-func (a *App) restoreFiles(cmd *cobra.Command, specs []fileSpec) error {
-	if err := a.checkRestoreTargets(cmd, specs); err != nil {
-		return err
-	}
-	return a.eachFile(cmd, specs, func(ctx context.Context, t *files.Tree, s fileSpec) error {
-		medium, version := s.parts()
-		if version == "" {
-			return client.Usagef("%s names no version; want NAME@VERSION:/PATH", s)
-		}
-		if err := t.CopyTo(ctx, s.path, files.At(t.Do(), medium), s.path); err != nil {
-			return err
-		}
-		fmt.Fprintf(a.Out, "restored %s:/%s from %s\n", medium, client.Printable(s.path), version)
-		return nil
-	})
 }
 
 func (a *App) fileCat() *cobra.Command {

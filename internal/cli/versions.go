@@ -507,6 +507,9 @@ func (a *App) restore(cmd *cobra.Command, s Spec, keep, force bool) error {
 		}
 		return a.Show(r, func() {
 			fmt.Fprintf(a.Out, "restored %s to version %s of %s\n", s.Name, versionName(r.Version), moment(r.Version.Time.AsTime()))
+			for _, loss := range r.Losses {
+				a.Hint("the replaced state was damaged, and had lost %s", loss)
+			}
 			if v := r.Saved; v != nil {
 				a.Hint("undo with: %s %s@%s", cmd.CommandPath(), s.Name, versionName(v))
 			}

@@ -30,10 +30,10 @@ func (a *App) volumeCommand() *cobra.Command {
 func volumeName(arg string) string { return strings.TrimPrefix(arg, "vol/") }
 
 func (a *App) volumeRecover() *cobra.Command {
-	var yes bool
+	var yes, salvage, dryRun bool
 	cmd := &cobra.Command{
 		Use:   "recover NAME",
-		Short: "Force a volume open from a single unverified replica",
+		Short: "Force open a volume that is in doubt or damaged",
 		Long: `Open a volume that no server can take over because part of its log has only one
 replica left, on a server or machine that shut down uncleanly. First try to
 bring back the nodes with the other replicas ("atoll node ls", "atoll doctor").
@@ -41,9 +41,19 @@ bring back the nodes with the other replicas ("atoll node ls", "atoll doctor").
 This command accepts the remaining replica as correct. It contains every write
 that was acknowledged as durable, unless its disk lost data that it had reported
 as flushed. In that case the last writes are missing, so check the volume's
-contents (fsck) before you use it.`,
+contents (fsck) before you use it.
+
+--salvage opens a volume, file system or database whose log or newest manifest
+is damaged on all replicas. It keeps the writes before the damage, permanently
+gives up the later ones, and lists what is lost.`,
 		Args: exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if salvage {
+				return a.salvage(cmd, volumeName(args[0]), dryRun, yes)
+			}
+			if dryRun {
+				return client.Usagef("--dry-run needs --salvage")
+			}
 			if !yes {
 				if ok, err := a.confirm("open volume %s from the remaining replica, which may lack the last writes?", args[0]); err != nil || !ok {
 					return err
@@ -59,6 +69,8 @@ contents (fsck) before you use it.`,
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&salvage, "salvage", false, "give up what is damaged on all replicas, and open the rest")
+	cmd.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only list what --salvage would give up")
 	return cmd
 }
 

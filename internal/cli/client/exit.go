@@ -44,7 +44,7 @@ var exitTexts = []struct {
 	{ExitUnavailable, "unreachable or timed out; a retry may succeed"},
 	{ExitDamaged, "damaged data, or a comparison found a difference"},
 	{ExitNoSpace, "no space left"},
-	{ExitHoles, "restored, but with holes"},
+	{ExitHoles, "restored, copied or exported, but with holes"},
 	{ExitInterrupted, "interrupted"},
 }
 
