@@ -7039,6 +7039,110 @@ func (x *RecoverVolumeRequest) GetName() string {
 	return ""
 }
 
+type SalvageVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SalvageVolumeRequest) Reset() {
+	*x = SalvageVolumeRequest{}
+	mi := &file_atoll_proto_msgTypes[104]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SalvageVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SalvageVolumeRequest) ProtoMessage() {}
+
+func (x *SalvageVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[104]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SalvageVolumeRequest.ProtoReflect.Descriptor instead.
+func (*SalvageVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{104}
+}
+
+func (x *SalvageVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SalvageVolumeRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type SalvageVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Losses        []string               `protobuf:"bytes,1,rep,name=losses,proto3" json:"losses,omitempty"`                        // what is given up, in words
+	OpenError     string                 `protobuf:"bytes,2,opt,name=open_error,json=openError,proto3" json:"open_error,omitempty"` // why the medium still does not open; empty after a dry run
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SalvageVolumeResponse) Reset() {
+	*x = SalvageVolumeResponse{}
+	mi := &file_atoll_proto_msgTypes[105]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SalvageVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SalvageVolumeResponse) ProtoMessage() {}
+
+func (x *SalvageVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[105]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SalvageVolumeResponse.ProtoReflect.Descriptor instead.
+func (*SalvageVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{105}
+}
+
+func (x *SalvageVolumeResponse) GetLosses() []string {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+func (x *SalvageVolumeResponse) GetOpenError() string {
+	if x != nil {
+		return x.OpenError
+	}
+	return ""
+}
+
 type MoveVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -7050,7 +7154,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7062,7 +7166,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7075,7 +7179,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -7110,7 +7214,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7122,7 +7226,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7135,7 +7239,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -7168,7 +7272,7 @@ type CountMediaRequest struct {
 
 func (x *CountMediaRequest) Reset() {
 	*x = CountMediaRequest{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7180,7 +7284,7 @@ func (x *CountMediaRequest) String() string {
 func (*CountMediaRequest) ProtoMessage() {}
 
 func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7193,7 +7297,7 @@ func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
 func (*CountMediaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CountMediaRequest) GetNames() []string {
@@ -7212,7 +7316,7 @@ type CountMediaResponse struct {
 
 func (x *CountMediaResponse) Reset() {
 	*x = CountMediaResponse{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7224,7 +7328,7 @@ func (x *CountMediaResponse) String() string {
 func (*CountMediaResponse) ProtoMessage() {}
 
 func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7237,7 +7341,7 @@ func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
 func (*CountMediaResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *CountMediaResponse) GetVolumes() []*Volume {
@@ -7257,7 +7361,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7269,7 +7373,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7282,7 +7386,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -7309,7 +7413,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7321,7 +7425,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7334,7 +7438,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -7362,7 +7466,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7374,7 +7478,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7387,7 +7491,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -7423,7 +7527,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7435,7 +7539,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7448,7 +7552,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -7490,7 +7594,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7502,7 +7606,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7515,7 +7619,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -7550,7 +7654,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7562,7 +7666,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7575,7 +7679,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -7614,7 +7718,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7626,7 +7730,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7639,7 +7743,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -7717,7 +7821,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7729,7 +7833,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7742,7 +7846,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -7884,7 +7988,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7896,7 +8000,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7909,7 +8013,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -7956,7 +8060,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7968,7 +8072,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7981,7 +8085,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -8003,7 +8107,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8015,7 +8119,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8028,7 +8132,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -8060,7 +8164,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8072,7 +8176,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8085,7 +8189,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 type SettleGroupRequest struct {
@@ -8098,7 +8202,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8110,7 +8214,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8123,7 +8227,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -8151,7 +8255,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8163,7 +8267,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8176,7 +8280,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -8212,7 +8316,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8224,7 +8328,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8237,7 +8341,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -8280,7 +8384,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8292,7 +8396,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8305,7 +8409,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -8347,7 +8451,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8359,7 +8463,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8372,7 +8476,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -8407,7 +8511,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8419,7 +8523,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8432,7 +8536,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -8465,7 +8569,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8477,7 +8581,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8490,7 +8594,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -8510,7 +8614,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8522,7 +8626,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8535,7 +8639,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -8556,13 +8660,14 @@ type RestoreVersionResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       *Version               `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	Saved         *Version               `protobuf:"bytes,2,opt,name=saved,proto3" json:"saved,omitempty"`
+	Losses        []string               `protobuf:"bytes,3,rep,name=losses,proto3" json:"losses,omitempty"` // what damage had taken from the replaced state, in words
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8574,7 +8679,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8587,7 +8692,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -8600,6 +8705,13 @@ func (x *RestoreVersionResponse) GetVersion() *Version {
 func (x *RestoreVersionResponse) GetSaved() *Version {
 	if x != nil {
 		return x.Saved
+	}
+	return nil
+}
+
+func (x *RestoreVersionResponse) GetLosses() []string {
+	if x != nil {
+		return x.Losses
 	}
 	return nil
 }
@@ -8618,7 +8730,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8630,7 +8742,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8643,7 +8755,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -8697,7 +8809,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8709,7 +8821,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8722,7 +8834,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -8742,7 +8854,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8754,7 +8866,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8767,7 +8879,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -8793,7 +8905,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8805,7 +8917,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8818,7 +8930,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -8841,7 +8953,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8853,7 +8965,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8866,7 +8978,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Child) GetName() string {
@@ -8918,7 +9030,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8930,7 +9042,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8943,7 +9055,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -8999,7 +9111,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9011,7 +9123,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9024,7 +9136,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -9059,7 +9171,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9071,7 +9183,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9084,7 +9196,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -9119,7 +9231,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9131,7 +9243,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9144,7 +9256,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -9178,7 +9290,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9190,7 +9302,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9203,7 +9315,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -9229,7 +9341,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9241,7 +9353,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9254,7 +9366,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -9277,7 +9389,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9289,7 +9401,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9302,7 +9414,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -9351,7 +9463,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9363,7 +9475,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9376,7 +9488,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -9414,7 +9526,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9426,7 +9538,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9439,7 +9551,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -9494,7 +9606,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9506,7 +9618,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9519,7 +9631,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -9544,7 +9656,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9556,7 +9668,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9569,7 +9681,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 type KeepImportRequest struct {
@@ -9582,7 +9694,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9594,7 +9706,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9607,7 +9719,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -9632,7 +9744,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9644,7 +9756,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9657,7 +9769,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 type Entry struct {
@@ -9684,7 +9796,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9696,7 +9808,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9709,7 +9821,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Entry) GetPath() string {
@@ -9828,7 +9940,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9840,7 +9952,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9853,7 +9965,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -9886,7 +9998,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9898,7 +10010,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9911,7 +10023,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -9929,7 +10041,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9941,7 +10053,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9954,7 +10066,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 type ListDirectoryRequest struct {
@@ -9969,7 +10081,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9981,7 +10093,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9994,7 +10106,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -10035,7 +10147,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10047,7 +10159,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10060,7 +10172,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -10087,7 +10199,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10099,7 +10211,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10112,7 +10224,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -10141,7 +10253,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10153,7 +10265,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10166,7 +10278,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -10207,7 +10319,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10219,7 +10331,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10232,7 +10344,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -10259,7 +10371,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10271,7 +10383,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10284,7 +10396,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -10316,7 +10428,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10328,7 +10440,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10341,7 +10453,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -10397,7 +10509,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10409,7 +10521,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10422,7 +10534,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -10457,7 +10569,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10469,7 +10581,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10482,7 +10594,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -10516,7 +10628,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10528,7 +10640,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10541,7 +10653,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -10568,7 +10680,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10580,7 +10692,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10593,7 +10705,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -10630,7 +10742,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10642,7 +10754,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10655,7 +10767,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -10753,7 +10865,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10765,7 +10877,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10778,7 +10890,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -10812,7 +10924,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10824,7 +10936,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10837,7 +10949,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -10864,7 +10976,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10876,7 +10988,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10889,7 +11001,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -10918,7 +11030,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10930,7 +11042,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10943,7 +11055,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -10985,7 +11097,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10997,7 +11109,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11010,7 +11122,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -11045,7 +11157,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11057,7 +11169,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11070,7 +11182,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -11110,7 +11222,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11122,7 +11234,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11135,7 +11247,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *User) GetName() string {
@@ -11207,7 +11319,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11219,7 +11331,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11232,7 +11344,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -11278,7 +11390,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11290,7 +11402,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11303,7 +11415,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 type ListUsersResponse struct {
@@ -11315,7 +11427,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11327,7 +11439,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11340,7 +11452,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -11362,7 +11474,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11374,7 +11486,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11387,7 +11499,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -11428,7 +11540,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11440,7 +11552,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11453,7 +11565,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -11480,7 +11592,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11492,7 +11604,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11505,7 +11617,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -11534,7 +11646,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11546,7 +11658,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11559,7 +11671,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -11599,7 +11711,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11611,7 +11723,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11624,7 +11736,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -11642,7 +11754,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11654,7 +11766,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11667,7 +11779,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 type Task struct {
@@ -11690,7 +11802,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11702,7 +11814,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11715,7 +11827,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *Task) GetId() string {
@@ -11811,7 +11923,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11823,7 +11935,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11836,7 +11948,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -11855,7 +11967,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11867,7 +11979,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11880,7 +11992,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -11899,7 +12011,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11911,7 +12023,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11924,7 +12036,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -11943,7 +12055,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11955,7 +12067,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11968,7 +12080,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -12003,7 +12115,7 @@ type Remote struct {
 
 func (x *Remote) Reset() {
 	*x = Remote{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12015,7 +12127,7 @@ func (x *Remote) String() string {
 func (*Remote) ProtoMessage() {}
 
 func (x *Remote) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12028,7 +12140,7 @@ func (x *Remote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remote.ProtoReflect.Descriptor instead.
 func (*Remote) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *Remote) GetName() string {
@@ -12174,7 +12286,7 @@ type CopyState struct {
 
 func (x *CopyState) Reset() {
 	*x = CopyState{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12186,7 +12298,7 @@ func (x *CopyState) String() string {
 func (*CopyState) ProtoMessage() {}
 
 func (x *CopyState) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12199,7 +12311,7 @@ func (x *CopyState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
 func (*CopyState) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *CopyState) GetMedium() string {
@@ -12320,7 +12432,7 @@ type RemoteSummary struct {
 
 func (x *RemoteSummary) Reset() {
 	*x = RemoteSummary{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12332,7 +12444,7 @@ func (x *RemoteSummary) String() string {
 func (*RemoteSummary) ProtoMessage() {}
 
 func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12345,7 +12457,7 @@ func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
 func (*RemoteSummary) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *RemoteSummary) GetName() string {
@@ -12403,7 +12515,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12415,7 +12527,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12428,7 +12540,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *Copy) GetId() string {
@@ -12574,7 +12686,7 @@ type RemoteWork struct {
 
 func (x *RemoteWork) Reset() {
 	*x = RemoteWork{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12586,7 +12698,7 @@ func (x *RemoteWork) String() string {
 func (*RemoteWork) ProtoMessage() {}
 
 func (x *RemoteWork) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12599,7 +12711,7 @@ func (x *RemoteWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
 func (*RemoteWork) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *RemoteWork) GetRemote() string {
@@ -12671,7 +12783,7 @@ type RemoteTasks struct {
 
 func (x *RemoteTasks) Reset() {
 	*x = RemoteTasks{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12683,7 +12795,7 @@ func (x *RemoteTasks) String() string {
 func (*RemoteTasks) ProtoMessage() {}
 
 func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12696,7 +12808,7 @@ func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
 func (*RemoteTasks) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *RemoteTasks) GetTasks() []*Task {
@@ -12751,7 +12863,7 @@ type RestoredCluster struct {
 
 func (x *RestoredCluster) Reset() {
 	*x = RestoredCluster{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12763,7 +12875,7 @@ func (x *RestoredCluster) String() string {
 func (*RestoredCluster) ProtoMessage() {}
 
 func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12776,7 +12888,7 @@ func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoredCluster.ProtoReflect.Descriptor instead.
 func (*RestoredCluster) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *RestoredCluster) GetId() string {
@@ -12845,7 +12957,7 @@ type AddRemoteRequest struct {
 
 func (x *AddRemoteRequest) Reset() {
 	*x = AddRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12857,7 +12969,7 @@ func (x *AddRemoteRequest) String() string {
 func (*AddRemoteRequest) ProtoMessage() {}
 
 func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12870,7 +12982,7 @@ func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
 func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *AddRemoteRequest) GetRemote() *Remote {
@@ -12897,7 +13009,7 @@ type CheckRemoteRequest struct {
 
 func (x *CheckRemoteRequest) Reset() {
 	*x = CheckRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12909,7 +13021,7 @@ func (x *CheckRemoteRequest) String() string {
 func (*CheckRemoteRequest) ProtoMessage() {}
 
 func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12922,7 +13034,7 @@ func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *CheckRemoteRequest) GetRemote() *Remote {
@@ -12947,7 +13059,7 @@ type CheckRemoteResponse struct {
 
 func (x *CheckRemoteResponse) Reset() {
 	*x = CheckRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12959,7 +13071,7 @@ func (x *CheckRemoteResponse) String() string {
 func (*CheckRemoteResponse) ProtoMessage() {}
 
 func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12972,7 +13084,7 @@ func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
 func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 type ListRemotesRequest struct {
@@ -12983,7 +13095,7 @@ type ListRemotesRequest struct {
 
 func (x *ListRemotesRequest) Reset() {
 	*x = ListRemotesRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12995,7 +13107,7 @@ func (x *ListRemotesRequest) String() string {
 func (*ListRemotesRequest) ProtoMessage() {}
 
 func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13008,7 +13120,7 @@ func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 type ListRemotesResponse struct {
@@ -13022,7 +13134,7 @@ type ListRemotesResponse struct {
 
 func (x *ListRemotesResponse) Reset() {
 	*x = ListRemotesResponse{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13034,7 +13146,7 @@ func (x *ListRemotesResponse) String() string {
 func (*ListRemotesResponse) ProtoMessage() {}
 
 func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13047,7 +13159,7 @@ func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *ListRemotesResponse) GetRemotes() []*Remote {
@@ -13081,7 +13193,7 @@ type SetRemoteRateRequest struct {
 
 func (x *SetRemoteRateRequest) Reset() {
 	*x = SetRemoteRateRequest{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13093,7 +13205,7 @@ func (x *SetRemoteRateRequest) String() string {
 func (*SetRemoteRateRequest) ProtoMessage() {}
 
 func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13106,7 +13218,7 @@ func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *SetRemoteRateRequest) GetName() string {
@@ -13133,7 +13245,7 @@ type RemoveRemoteRequest struct {
 
 func (x *RemoveRemoteRequest) Reset() {
 	*x = RemoveRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13145,7 +13257,7 @@ func (x *RemoveRemoteRequest) String() string {
 func (*RemoveRemoteRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13158,7 +13270,7 @@ func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *RemoveRemoteRequest) GetName() string {
@@ -13183,7 +13295,7 @@ type RemoveRemoteResponse struct {
 
 func (x *RemoveRemoteResponse) Reset() {
 	*x = RemoveRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13195,7 +13307,7 @@ func (x *RemoveRemoteResponse) String() string {
 func (*RemoveRemoteResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13208,7 +13320,7 @@ func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 type CopyToRemoteRequest struct {
@@ -13222,7 +13334,7 @@ type CopyToRemoteRequest struct {
 
 func (x *CopyToRemoteRequest) Reset() {
 	*x = CopyToRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13234,7 +13346,7 @@ func (x *CopyToRemoteRequest) String() string {
 func (*CopyToRemoteRequest) ProtoMessage() {}
 
 func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13247,7 +13359,7 @@ func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *CopyToRemoteRequest) GetRemote() string {
@@ -13284,7 +13396,7 @@ type SetRemoteScheduleRequest struct {
 
 func (x *SetRemoteScheduleRequest) Reset() {
 	*x = SetRemoteScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13296,7 +13408,7 @@ func (x *SetRemoteScheduleRequest) String() string {
 func (*SetRemoteScheduleRequest) ProtoMessage() {}
 
 func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13309,7 +13421,7 @@ func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *SetRemoteScheduleRequest) GetRemote() string {
@@ -13369,7 +13481,7 @@ type RemoteRule struct {
 
 func (x *RemoteRule) Reset() {
 	*x = RemoteRule{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13381,7 +13493,7 @@ func (x *RemoteRule) String() string {
 func (*RemoteRule) ProtoMessage() {}
 
 func (x *RemoteRule) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13394,7 +13506,7 @@ func (x *RemoteRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
 func (*RemoteRule) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *RemoteRule) GetName() string {
@@ -13499,7 +13611,7 @@ type UnprotectedMedia struct {
 
 func (x *UnprotectedMedia) Reset() {
 	*x = UnprotectedMedia{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13511,7 +13623,7 @@ func (x *UnprotectedMedia) String() string {
 func (*UnprotectedMedia) ProtoMessage() {}
 
 func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13524,7 +13636,7 @@ func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
 func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *UnprotectedMedia) GetCount() int32 {
@@ -13558,7 +13670,7 @@ type SetRemoteRuleRequest struct {
 
 func (x *SetRemoteRuleRequest) Reset() {
 	*x = SetRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13570,7 +13682,7 @@ func (x *SetRemoteRuleRequest) String() string {
 func (*SetRemoteRuleRequest) ProtoMessage() {}
 
 func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13583,7 +13695,7 @@ func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *SetRemoteRuleRequest) GetName() string {
@@ -13659,7 +13771,7 @@ type ListExpiringCopiesRequest struct {
 
 func (x *ListExpiringCopiesRequest) Reset() {
 	*x = ListExpiringCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13671,7 +13783,7 @@ func (x *ListExpiringCopiesRequest) String() string {
 func (*ListExpiringCopiesRequest) ProtoMessage() {}
 
 func (x *ListExpiringCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13684,7 +13796,7 @@ func (x *ListExpiringCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExpiringCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListExpiringCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *ListExpiringCopiesRequest) GetRule() *SetRemoteRuleRequest {
@@ -13711,7 +13823,7 @@ type SetRemoteRuleResponse struct {
 
 func (x *SetRemoteRuleResponse) Reset() {
 	*x = SetRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13723,7 +13835,7 @@ func (x *SetRemoteRuleResponse) String() string {
 func (*SetRemoteRuleResponse) ProtoMessage() {}
 
 func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13736,7 +13848,7 @@ func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
@@ -13764,7 +13876,7 @@ type UpdateRemoteRuleRequest struct {
 
 func (x *UpdateRemoteRuleRequest) Reset() {
 	*x = UpdateRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13776,7 +13888,7 @@ func (x *UpdateRemoteRuleRequest) String() string {
 func (*UpdateRemoteRuleRequest) ProtoMessage() {}
 
 func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13789,7 +13901,7 @@ func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *UpdateRemoteRuleRequest) GetName() string {
@@ -13822,7 +13934,7 @@ type RemoveRemoteRuleRequest struct {
 
 func (x *RemoveRemoteRuleRequest) Reset() {
 	*x = RemoveRemoteRuleRequest{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13834,7 +13946,7 @@ func (x *RemoveRemoteRuleRequest) String() string {
 func (*RemoveRemoteRuleRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13847,7 +13959,7 @@ func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *RemoveRemoteRuleRequest) GetName() string {
@@ -13865,7 +13977,7 @@ type RemoveRemoteRuleResponse struct {
 
 func (x *RemoveRemoteRuleResponse) Reset() {
 	*x = RemoveRemoteRuleResponse{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13877,7 +13989,7 @@ func (x *RemoveRemoteRuleResponse) String() string {
 func (*RemoveRemoteRuleResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13890,7 +14002,7 @@ func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 type ListRemoteRulesRequest struct {
@@ -13901,7 +14013,7 @@ type ListRemoteRulesRequest struct {
 
 func (x *ListRemoteRulesRequest) Reset() {
 	*x = ListRemoteRulesRequest{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13913,7 +14025,7 @@ func (x *ListRemoteRulesRequest) String() string {
 func (*ListRemoteRulesRequest) ProtoMessage() {}
 
 func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13926,7 +14038,7 @@ func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 type ListRemoteRulesResponse struct {
@@ -13939,7 +14051,7 @@ type ListRemoteRulesResponse struct {
 
 func (x *ListRemoteRulesResponse) Reset() {
 	*x = ListRemoteRulesResponse{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13951,7 +14063,7 @@ func (x *ListRemoteRulesResponse) String() string {
 func (*ListRemoteRulesResponse) ProtoMessage() {}
 
 func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13964,7 +14076,7 @@ func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
@@ -13991,7 +14103,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14003,7 +14115,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14016,7 +14128,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -14044,7 +14156,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14056,7 +14168,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14069,7 +14181,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -14107,7 +14219,7 @@ type RemoteScrub struct {
 
 func (x *RemoteScrub) Reset() {
 	*x = RemoteScrub{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14119,7 +14231,7 @@ func (x *RemoteScrub) String() string {
 func (*RemoteScrub) ProtoMessage() {}
 
 func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14132,7 +14244,7 @@ func (x *RemoteScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteScrub.ProtoReflect.Descriptor instead.
 func (*RemoteScrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *RemoteScrub) GetOff() bool {
@@ -14183,7 +14295,7 @@ type SetRemoteScrubRequest struct {
 
 func (x *SetRemoteScrubRequest) Reset() {
 	*x = SetRemoteScrubRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14195,7 +14307,7 @@ func (x *SetRemoteScrubRequest) String() string {
 func (*SetRemoteScrubRequest) ProtoMessage() {}
 
 func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14208,7 +14320,7 @@ func (x *SetRemoteScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScrubRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScrubRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *SetRemoteScrubRequest) GetName() string {
@@ -14261,7 +14373,7 @@ type RestoreLoss struct {
 
 func (x *RestoreLoss) Reset() {
 	*x = RestoreLoss{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14273,7 +14385,7 @@ func (x *RestoreLoss) String() string {
 func (*RestoreLoss) ProtoMessage() {}
 
 func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14286,7 +14398,7 @@ func (x *RestoreLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreLoss.ProtoReflect.Descriptor instead.
 func (*RestoreLoss) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *RestoreLoss) GetBytes() int64 {
@@ -14341,7 +14453,7 @@ type LostRange struct {
 
 func (x *LostRange) Reset() {
 	*x = LostRange{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14353,7 +14465,7 @@ func (x *LostRange) String() string {
 func (*LostRange) ProtoMessage() {}
 
 func (x *LostRange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14366,7 +14478,7 @@ func (x *LostRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostRange.ProtoReflect.Descriptor instead.
 func (*LostRange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *LostRange) GetOffset() int64 {
@@ -14395,7 +14507,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14407,7 +14519,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14420,7 +14532,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -14471,7 +14583,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14483,7 +14595,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14496,7 +14608,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -14596,7 +14708,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14608,7 +14720,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14621,7 +14733,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -14675,7 +14787,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14687,7 +14799,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14700,7 +14812,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *MountRequest) GetName() string {
@@ -14758,7 +14870,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14770,7 +14882,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14783,7 +14895,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *MountInfo) GetName() string {
@@ -14831,7 +14943,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14843,7 +14955,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14856,7 +14968,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -14881,7 +14993,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14893,7 +15005,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14906,7 +15018,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 type ListMountsRequest struct {
@@ -14917,7 +15029,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14929,7 +15041,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14942,7 +15054,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 type ListMountsResponse struct {
@@ -14954,7 +15066,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14966,7 +15078,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14979,7 +15091,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -14998,7 +15110,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15010,7 +15122,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15023,7 +15135,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -15045,7 +15157,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15057,7 +15169,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15070,7 +15182,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -15121,7 +15233,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15133,7 +15245,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15146,7 +15258,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -15243,7 +15355,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15255,7 +15367,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15268,7 +15380,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -15294,7 +15406,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15306,7 +15418,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15319,7 +15431,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -15338,7 +15450,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15350,7 +15462,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15363,7 +15475,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -15381,7 +15493,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15393,7 +15505,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15406,7 +15518,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -15427,7 +15539,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15439,7 +15551,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15452,7 +15564,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -15527,7 +15639,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15539,7 +15651,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15552,7 +15664,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -15578,7 +15690,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15590,7 +15702,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15603,7 +15715,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -15669,7 +15781,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15681,7 +15793,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15694,7 +15806,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -15790,7 +15902,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15802,7 +15914,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15815,7 +15927,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -15836,7 +15948,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15848,7 +15960,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[238]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15861,7 +15973,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{238}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -15901,7 +16013,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15913,7 +16025,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[239]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15926,7 +16038,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{239}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *Client) GetProtocol() string {
@@ -16010,7 +16122,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16022,7 +16134,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[240]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16035,7 +16147,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{240}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *Mirror) GetName() string {
@@ -16172,7 +16284,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16184,7 +16296,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[241]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16197,7 +16309,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{241}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -16258,7 +16370,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16270,7 +16382,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[242]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16283,7 +16395,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{242}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -16302,7 +16414,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16314,7 +16426,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[243]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16327,7 +16439,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{243}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -16347,7 +16459,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16359,7 +16471,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[244]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16372,7 +16484,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{244}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -16400,7 +16512,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[247]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16412,7 +16524,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[245]
+	mi := &file_atoll_proto_msgTypes[247]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16425,7 +16537,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{245}
+	return file_atoll_proto_rawDescGZIP(), []int{247}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -16459,7 +16571,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[248]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16471,7 +16583,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[246]
+	mi := &file_atoll_proto_msgTypes[248]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16484,7 +16596,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{246}
+	return file_atoll_proto_rawDescGZIP(), []int{248}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -16510,7 +16622,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[249]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16522,7 +16634,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[247]
+	mi := &file_atoll_proto_msgTypes[249]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16535,7 +16647,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{247}
+	return file_atoll_proto_rawDescGZIP(), []int{249}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -16554,7 +16666,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[250]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16566,7 +16678,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[248]
+	mi := &file_atoll_proto_msgTypes[250]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16579,7 +16691,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{248}
+	return file_atoll_proto_rawDescGZIP(), []int{250}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -16599,7 +16711,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[251]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16611,7 +16723,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[249]
+	mi := &file_atoll_proto_msgTypes[251]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16624,7 +16736,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{249}
+	return file_atoll_proto_rawDescGZIP(), []int{251}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -16651,7 +16763,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[252]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16663,7 +16775,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[250]
+	mi := &file_atoll_proto_msgTypes[252]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16676,7 +16788,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{250}
+	return file_atoll_proto_rawDescGZIP(), []int{252}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -16702,7 +16814,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[253]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16714,7 +16826,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[251]
+	mi := &file_atoll_proto_msgTypes[253]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16727,7 +16839,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{251}
+	return file_atoll_proto_rawDescGZIP(), []int{253}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -16749,7 +16861,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[254]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16761,7 +16873,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[252]
+	mi := &file_atoll_proto_msgTypes[254]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16774,7 +16886,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{252}
+	return file_atoll_proto_rawDescGZIP(), []int{254}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -16815,7 +16927,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[255]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16827,7 +16939,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[253]
+	mi := &file_atoll_proto_msgTypes[255]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16840,7 +16952,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{253}
+	return file_atoll_proto_rawDescGZIP(), []int{255}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -16872,7 +16984,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[256]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16884,7 +16996,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[254]
+	mi := &file_atoll_proto_msgTypes[256]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16897,7 +17009,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{254}
+	return file_atoll_proto_rawDescGZIP(), []int{256}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -16963,7 +17075,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[257]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16975,7 +17087,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[255]
+	mi := &file_atoll_proto_msgTypes[257]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16988,7 +17100,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{255}
+	return file_atoll_proto_rawDescGZIP(), []int{257}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -17041,7 +17153,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[258]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17053,7 +17165,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[256]
+	mi := &file_atoll_proto_msgTypes[258]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17066,7 +17178,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{256}
+	return file_atoll_proto_rawDescGZIP(), []int{258}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -17132,7 +17244,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[259]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17144,7 +17256,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[257]
+	mi := &file_atoll_proto_msgTypes[259]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17157,7 +17269,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{257}
+	return file_atoll_proto_rawDescGZIP(), []int{259}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -17214,7 +17326,7 @@ type ReportMirrorRequest struct {
 
 func (x *ReportMirrorRequest) Reset() {
 	*x = ReportMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[260]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17226,7 +17338,7 @@ func (x *ReportMirrorRequest) String() string {
 func (*ReportMirrorRequest) ProtoMessage() {}
 
 func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[258]
+	mi := &file_atoll_proto_msgTypes[260]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17239,7 +17351,7 @@ func (x *ReportMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ReportMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{258}
+	return file_atoll_proto_rawDescGZIP(), []int{260}
 }
 
 func (x *ReportMirrorRequest) GetName() string {
@@ -17278,7 +17390,7 @@ type ReportMirrorResponse struct {
 
 func (x *ReportMirrorResponse) Reset() {
 	*x = ReportMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[261]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17290,7 +17402,7 @@ func (x *ReportMirrorResponse) String() string {
 func (*ReportMirrorResponse) ProtoMessage() {}
 
 func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[259]
+	mi := &file_atoll_proto_msgTypes[261]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17303,7 +17415,7 @@ func (x *ReportMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{259}
+	return file_atoll_proto_rawDescGZIP(), []int{261}
 }
 
 type GetMirrorPagesRequest struct {
@@ -17320,7 +17432,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[262]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17332,7 +17444,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[260]
+	mi := &file_atoll_proto_msgTypes[262]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17345,7 +17457,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{260}
+	return file_atoll_proto_rawDescGZIP(), []int{262}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -17403,7 +17515,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[263]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17415,7 +17527,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[261]
+	mi := &file_atoll_proto_msgTypes[263]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17428,7 +17540,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{261}
+	return file_atoll_proto_rawDescGZIP(), []int{263}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -17473,7 +17585,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[264]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17485,7 +17597,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[262]
+	mi := &file_atoll_proto_msgTypes[264]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17498,7 +17610,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{262}
+	return file_atoll_proto_rawDescGZIP(), []int{264}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -17552,7 +17664,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[265]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17564,7 +17676,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[263]
+	mi := &file_atoll_proto_msgTypes[265]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17577,7 +17689,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{263}
+	return file_atoll_proto_rawDescGZIP(), []int{265}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -17598,7 +17710,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[266]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17610,7 +17722,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[264]
+	mi := &file_atoll_proto_msgTypes[266]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17623,7 +17735,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{264}
+	return file_atoll_proto_rawDescGZIP(), []int{266}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -17661,7 +17773,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[267]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17673,7 +17785,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[265]
+	mi := &file_atoll_proto_msgTypes[267]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17686,7 +17798,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{265}
+	return file_atoll_proto_rawDescGZIP(), []int{267}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -17744,7 +17856,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[268]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17756,7 +17868,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[266]
+	mi := &file_atoll_proto_msgTypes[268]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17769,7 +17881,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{266}
+	return file_atoll_proto_rawDescGZIP(), []int{268}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -17806,7 +17918,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[269]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17818,7 +17930,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[267]
+	mi := &file_atoll_proto_msgTypes[269]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17831,7 +17943,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{267}
+	return file_atoll_proto_rawDescGZIP(), []int{269}
 }
 
 func (x *Key) GetKey() []byte {
@@ -17882,7 +17994,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[270]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17894,7 +18006,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[268]
+	mi := &file_atoll_proto_msgTypes[270]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17907,7 +18019,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{268}
+	return file_atoll_proto_rawDescGZIP(), []int{270}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -17957,7 +18069,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[271]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17969,7 +18081,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[269]
+	mi := &file_atoll_proto_msgTypes[271]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17982,7 +18094,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{269}
+	return file_atoll_proto_rawDescGZIP(), []int{271}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -18029,7 +18141,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[272]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18041,7 +18153,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[270]
+	mi := &file_atoll_proto_msgTypes[272]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18054,7 +18166,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{270}
+	return file_atoll_proto_rawDescGZIP(), []int{272}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -18117,7 +18229,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[273]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18129,7 +18241,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[271]
+	mi := &file_atoll_proto_msgTypes[273]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18142,7 +18254,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{271}
+	return file_atoll_proto_rawDescGZIP(), []int{273}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -18175,7 +18287,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[274]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18187,7 +18299,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[272]
+	mi := &file_atoll_proto_msgTypes[274]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18200,7 +18312,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{272}
+	return file_atoll_proto_rawDescGZIP(), []int{274}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -18218,7 +18330,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[275]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18230,7 +18342,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[273]
+	mi := &file_atoll_proto_msgTypes[275]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18243,7 +18355,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{273}
+	return file_atoll_proto_rawDescGZIP(), []int{275}
 }
 
 type AddNodeResponse struct {
@@ -18256,7 +18368,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[276]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18268,7 +18380,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[274]
+	mi := &file_atoll_proto_msgTypes[276]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18281,7 +18393,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{274}
+	return file_atoll_proto_rawDescGZIP(), []int{276}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -18313,7 +18425,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[277]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18325,7 +18437,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[275]
+	mi := &file_atoll_proto_msgTypes[277]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18338,7 +18450,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{275}
+	return file_atoll_proto_rawDescGZIP(), []int{277}
 }
 
 func (x *AccessKey) GetId() string {
@@ -18403,7 +18515,7 @@ type CreateAccessKeyRequest struct {
 
 func (x *CreateAccessKeyRequest) Reset() {
 	*x = CreateAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[278]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18415,7 +18527,7 @@ func (x *CreateAccessKeyRequest) String() string {
 func (*CreateAccessKeyRequest) ProtoMessage() {}
 
 func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[276]
+	mi := &file_atoll_proto_msgTypes[278]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18428,7 +18540,7 @@ func (x *CreateAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{276}
+	return file_atoll_proto_rawDescGZIP(), []int{278}
 }
 
 func (x *CreateAccessKeyRequest) GetUser() string {
@@ -18476,7 +18588,7 @@ type CreateAccessKeyResponse struct {
 
 func (x *CreateAccessKeyResponse) Reset() {
 	*x = CreateAccessKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[279]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18488,7 +18600,7 @@ func (x *CreateAccessKeyResponse) String() string {
 func (*CreateAccessKeyResponse) ProtoMessage() {}
 
 func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[277]
+	mi := &file_atoll_proto_msgTypes[279]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18501,7 +18613,7 @@ func (x *CreateAccessKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateAccessKeyResponse.ProtoReflect.Descriptor instead.
 func (*CreateAccessKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{277}
+	return file_atoll_proto_rawDescGZIP(), []int{279}
 }
 
 func (x *CreateAccessKeyResponse) GetKey() *AccessKey {
@@ -18526,7 +18638,7 @@ type ListAccessKeysRequest struct {
 
 func (x *ListAccessKeysRequest) Reset() {
 	*x = ListAccessKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[280]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18538,7 +18650,7 @@ func (x *ListAccessKeysRequest) String() string {
 func (*ListAccessKeysRequest) ProtoMessage() {}
 
 func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[278]
+	mi := &file_atoll_proto_msgTypes[280]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18551,7 +18663,7 @@ func (x *ListAccessKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{278}
+	return file_atoll_proto_rawDescGZIP(), []int{280}
 }
 
 type ListAccessKeysResponse struct {
@@ -18563,7 +18675,7 @@ type ListAccessKeysResponse struct {
 
 func (x *ListAccessKeysResponse) Reset() {
 	*x = ListAccessKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[281]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18575,7 +18687,7 @@ func (x *ListAccessKeysResponse) String() string {
 func (*ListAccessKeysResponse) ProtoMessage() {}
 
 func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[279]
+	mi := &file_atoll_proto_msgTypes[281]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18588,7 +18700,7 @@ func (x *ListAccessKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{279}
+	return file_atoll_proto_rawDescGZIP(), []int{281}
 }
 
 func (x *ListAccessKeysResponse) GetKeys() []*AccessKey {
@@ -18607,7 +18719,7 @@ type RevokeAccessKeyRequest struct {
 
 func (x *RevokeAccessKeyRequest) Reset() {
 	*x = RevokeAccessKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[282]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18619,7 +18731,7 @@ func (x *RevokeAccessKeyRequest) String() string {
 func (*RevokeAccessKeyRequest) ProtoMessage() {}
 
 func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[280]
+	mi := &file_atoll_proto_msgTypes[282]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18632,7 +18744,7 @@ func (x *RevokeAccessKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeAccessKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeAccessKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{280}
+	return file_atoll_proto_rawDescGZIP(), []int{282}
 }
 
 func (x *RevokeAccessKeyRequest) GetId() string {
@@ -19264,7 +19376,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"_exclusive\"*\n" +
 	"\x14RecoverVolumeRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"M\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"C\n" +
+	"\x14SalvageVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"N\n" +
+	"\x15SalvageVolumeResponse\x12\x16\n" +
+	"\x06losses\x18\x01 \x03(\tR\x06losses\x12\x1d\n" +
+	"\n" +
+	"open_error\x18\x02 \x01(\tR\topenError\"M\n" +
 	"\x11MoveVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x14\n" +
@@ -19390,10 +19509,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"C\n" +
 	"\x15RestoreVersionRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06backup\x18\x02 \x01(\bR\x06backup\"n\n" +
+	"\x06backup\x18\x02 \x01(\bR\x06backup\"\x86\x01\n" +
 	"\x16RestoreVersionResponse\x12+\n" +
 	"\aversion\x18\x01 \x01(\v2\x11.atoll.v1.VersionR\aversion\x12'\n" +
-	"\x05saved\x18\x02 \x01(\v2\x11.atoll.v1.VersionR\x05saved\"\x9a\x02\n" +
+	"\x05saved\x18\x02 \x01(\v2\x11.atoll.v1.VersionR\x05saved\x12\x16\n" +
+	"\x06losses\x18\x03 \x03(\tR\x06losses\"\x9a\x02\n" +
 	"\x13CloneVersionRequest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -20250,7 +20370,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rBackupCluster\x12\x1e.atoll.v1.BackupClusterRequest\x1a\x1f.atoll.v1.BackupClusterResponse0\x01\x12<\n" +
 	"\n" +
 	"ListEvents\x12\x1b.atoll.v1.ListEventsRequest\x1a\x0f.atoll.v1.Event0\x01\x12>\n" +
-	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xbe\b\n" +
+	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\x90\t\n" +
 	"\rVolumeService\x12?\n" +
 	"\fCreateVolume\x12\x1d.atoll.v1.CreateVolumeRequest\x1a\x10.atoll.v1.Volume\x12J\n" +
 	"\vListVolumes\x12\x1c.atoll.v1.ListVolumesRequest\x1a\x1d.atoll.v1.ListVolumesResponse\x129\n" +
@@ -20261,7 +20381,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\fDeleteVolume\x12\x1d.atoll.v1.DeleteVolumeRequest\x1a\x1e.atoll.v1.DeleteVolumeResponse\x12J\n" +
 	"\vCheckVolume\x12\x1c.atoll.v1.CheckVolumeRequest\x1a\x1d.atoll.v1.CheckVolumeResponse\x12A\n" +
 	"\rSetRedundancy\x12\x1e.atoll.v1.SetRedundancyRequest\x1a\x10.atoll.v1.Volume\x12A\n" +
-	"\rRecoverVolume\x12\x1e.atoll.v1.RecoverVolumeRequest\x1a\x10.atoll.v1.Volume\x12;\n" +
+	"\rRecoverVolume\x12\x1e.atoll.v1.RecoverVolumeRequest\x1a\x10.atoll.v1.Volume\x12P\n" +
+	"\rSalvageVolume\x12\x1e.atoll.v1.SalvageVolumeRequest\x1a\x1f.atoll.v1.SalvageVolumeResponse\x12;\n" +
 	"\n" +
 	"MoveVolume\x12\x1b.atoll.v1.MoveVolumeRequest\x1a\x10.atoll.v1.Volume\x12M\n" +
 	"\fAttachVolume\x12\x1d.atoll.v1.AttachVolumeRequest\x1a\x1e.atoll.v1.AttachVolumeResponse\x12J\n" +
@@ -20396,7 +20517,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 290)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 292)
 var file_atoll_proto_goTypes = []any{
 	(*DrainHostRequest)(nil),                // 0: atoll.v1.DrainHostRequest
 	(*DrainHostResponse)(nil),               // 1: atoll.v1.DrainHostResponse
@@ -20502,382 +20623,384 @@ var file_atoll_proto_goTypes = []any{
 	(*CreateVolumeRequest)(nil),             // 101: atoll.v1.CreateVolumeRequest
 	(*SetRedundancyRequest)(nil),            // 102: atoll.v1.SetRedundancyRequest
 	(*RecoverVolumeRequest)(nil),            // 103: atoll.v1.RecoverVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 104: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),              // 105: atoll.v1.ListVolumesRequest
-	(*CountMediaRequest)(nil),               // 106: atoll.v1.CountMediaRequest
-	(*CountMediaResponse)(nil),              // 107: atoll.v1.CountMediaResponse
-	(*ListVolumesResponse)(nil),             // 108: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),                // 109: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),             // 110: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),             // 111: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),            // 112: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),              // 113: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),             // 114: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                         // 115: atoll.v1.Version
-	(*CreateVersionRequest)(nil),            // 116: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),           // 117: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),                // 118: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),               // 119: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),              // 120: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),             // 121: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),            // 122: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),            // 123: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),            // 124: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),           // 125: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),           // 126: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),           // 127: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),          // 128: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),             // 129: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),                  // 130: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),             // 131: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),            // 132: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                           // 133: atoll.v1.Child
-	(*DiffRequest)(nil),                     // 134: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),                    // 135: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                       // 136: atoll.v1.KeyChange
-	(*Extent)(nil),                          // 137: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),              // 138: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),             // 139: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),              // 140: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),             // 141: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),             // 142: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),              // 143: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),             // 144: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),               // 145: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),              // 146: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                           // 147: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),            // 148: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),          // 149: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),         // 150: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),            // 151: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),           // 152: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),                 // 153: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),                   // 154: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),              // 155: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),            // 156: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                          // 157: atoll.v1.Limits
-	(*Limit)(nil),                           // 158: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),                 // 159: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                           // 160: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),                // 161: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                      // 162: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),              // 163: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),                // 164: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),               // 165: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),             // 166: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),               // 167: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),              // 168: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                            // 169: atoll.v1.User
-	(*CreateUserRequest)(nil),               // 170: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),                // 171: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),               // 172: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),               // 173: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),             // 174: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),              // 175: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),             // 176: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),               // 177: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),              // 178: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                            // 179: atoll.v1.Task
-	(*ListTasksRequest)(nil),                // 180: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),               // 181: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),                  // 182: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),               // 183: atoll.v1.CancelTaskRequest
-	(*Remote)(nil),                          // 184: atoll.v1.Remote
-	(*CopyState)(nil),                       // 185: atoll.v1.CopyState
-	(*RemoteSummary)(nil),                   // 186: atoll.v1.RemoteSummary
-	(*Copy)(nil),                            // 187: atoll.v1.Copy
-	(*RemoteWork)(nil),                      // 188: atoll.v1.RemoteWork
-	(*RemoteTasks)(nil),                     // 189: atoll.v1.RemoteTasks
-	(*RestoredCluster)(nil),                 // 190: atoll.v1.RestoredCluster
-	(*AddRemoteRequest)(nil),                // 191: atoll.v1.AddRemoteRequest
-	(*CheckRemoteRequest)(nil),              // 192: atoll.v1.CheckRemoteRequest
-	(*CheckRemoteResponse)(nil),             // 193: atoll.v1.CheckRemoteResponse
-	(*ListRemotesRequest)(nil),              // 194: atoll.v1.ListRemotesRequest
-	(*ListRemotesResponse)(nil),             // 195: atoll.v1.ListRemotesResponse
-	(*SetRemoteRateRequest)(nil),            // 196: atoll.v1.SetRemoteRateRequest
-	(*RemoveRemoteRequest)(nil),             // 197: atoll.v1.RemoveRemoteRequest
-	(*RemoveRemoteResponse)(nil),            // 198: atoll.v1.RemoveRemoteResponse
-	(*CopyToRemoteRequest)(nil),             // 199: atoll.v1.CopyToRemoteRequest
-	(*SetRemoteScheduleRequest)(nil),        // 200: atoll.v1.SetRemoteScheduleRequest
-	(*RemoteRule)(nil),                      // 201: atoll.v1.RemoteRule
-	(*UnprotectedMedia)(nil),                // 202: atoll.v1.UnprotectedMedia
-	(*SetRemoteRuleRequest)(nil),            // 203: atoll.v1.SetRemoteRuleRequest
-	(*ListExpiringCopiesRequest)(nil),       // 204: atoll.v1.ListExpiringCopiesRequest
-	(*SetRemoteRuleResponse)(nil),           // 205: atoll.v1.SetRemoteRuleResponse
-	(*UpdateRemoteRuleRequest)(nil),         // 206: atoll.v1.UpdateRemoteRuleRequest
-	(*RemoveRemoteRuleRequest)(nil),         // 207: atoll.v1.RemoveRemoteRuleRequest
-	(*RemoveRemoteRuleResponse)(nil),        // 208: atoll.v1.RemoveRemoteRuleResponse
-	(*ListRemoteRulesRequest)(nil),          // 209: atoll.v1.ListRemoteRulesRequest
-	(*ListRemoteRulesResponse)(nil),         // 210: atoll.v1.ListRemoteRulesResponse
-	(*ListCopiesRequest)(nil),               // 211: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),              // 212: atoll.v1.ListCopiesResponse
-	(*RemoteScrub)(nil),                     // 213: atoll.v1.RemoteScrub
-	(*SetRemoteScrubRequest)(nil),           // 214: atoll.v1.SetRemoteScrubRequest
-	(*RestoreLoss)(nil),                     // 215: atoll.v1.RestoreLoss
-	(*LostRange)(nil),                       // 216: atoll.v1.LostRange
-	(*VerifyRemoteRequest)(nil),             // 217: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),        // 218: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),              // 219: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),                    // 220: atoll.v1.MountRequest
-	(*MountInfo)(nil),                       // 221: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),                  // 222: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),                 // 223: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),               // 224: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),              // 225: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),               // 226: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),              // 227: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),                    // 228: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),               // 229: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),        // 230: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil),       // 231: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),              // 232: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),             // 233: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),          // 234: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),         // 235: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),                     // 236: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),              // 237: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),             // 238: atoll.v1.ListClientsResponse
-	(*Client)(nil),                          // 239: atoll.v1.Client
-	(*Mirror)(nil),                          // 240: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),             // 241: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),              // 242: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),             // 243: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),             // 244: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),               // 245: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),            // 246: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),             // 247: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),             // 248: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),            // 249: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),             // 250: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),            // 251: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),              // 252: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),             // 253: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),                    // 254: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),                    // 255: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),           // 256: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),          // 257: atoll.v1.ExchangeMirrorResponse
-	(*ReportMirrorRequest)(nil),             // 258: atoll.v1.ReportMirrorRequest
-	(*ReportMirrorResponse)(nil),            // 259: atoll.v1.ReportMirrorResponse
-	(*GetMirrorPagesRequest)(nil),           // 260: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),          // 261: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),               // 262: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),              // 263: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),                   // 264: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),                 // 265: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),                // 266: atoll.v1.ListKeysResponse
-	(*Key)(nil),                             // 267: atoll.v1.Key
-	(*GetKeyRequest)(nil),                   // 268: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),                  // 269: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                      // 270: atoll.v1.KeyElement
-	(*InjectRequest)(nil),                   // 271: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),                  // 272: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),                  // 273: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),                 // 274: atoll.v1.AddNodeResponse
-	(*AccessKey)(nil),                       // 275: atoll.v1.AccessKey
-	(*CreateAccessKeyRequest)(nil),          // 276: atoll.v1.CreateAccessKeyRequest
-	(*CreateAccessKeyResponse)(nil),         // 277: atoll.v1.CreateAccessKeyResponse
-	(*ListAccessKeysRequest)(nil),           // 278: atoll.v1.ListAccessKeysRequest
-	(*ListAccessKeysResponse)(nil),          // 279: atoll.v1.ListAccessKeysResponse
-	(*RevokeAccessKeyRequest)(nil),          // 280: atoll.v1.RevokeAccessKeyRequest
-	nil,                                     // 281: atoll.v1.Volume.PropertiesEntry
-	nil,                                     // 282: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                                     // 283: atoll.v1.Version.PropertiesEntry
-	nil,                                     // 284: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                                     // 285: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                                     // 286: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                                     // 287: atoll.v1.Entry.PropertiesEntry
-	nil,                                     // 288: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                                     // 289: atoll.v1.MirrorMedium.PropertiesEntry
-	(*durationpb.Duration)(nil),             // 290: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),           // 291: google.protobuf.Timestamp
+	(*SalvageVolumeRequest)(nil),            // 104: atoll.v1.SalvageVolumeRequest
+	(*SalvageVolumeResponse)(nil),           // 105: atoll.v1.SalvageVolumeResponse
+	(*MoveVolumeRequest)(nil),               // 106: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),              // 107: atoll.v1.ListVolumesRequest
+	(*CountMediaRequest)(nil),               // 108: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),              // 109: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),             // 110: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),                // 111: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),             // 112: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),             // 113: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),            // 114: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),              // 115: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),             // 116: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                         // 117: atoll.v1.Version
+	(*CreateVersionRequest)(nil),            // 118: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),           // 119: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),                // 120: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),               // 121: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),              // 122: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),             // 123: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),            // 124: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),            // 125: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),            // 126: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),           // 127: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),           // 128: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),           // 129: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),          // 130: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),             // 131: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),                  // 132: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),             // 133: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),            // 134: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                           // 135: atoll.v1.Child
+	(*DiffRequest)(nil),                     // 136: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),                    // 137: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                       // 138: atoll.v1.KeyChange
+	(*Extent)(nil),                          // 139: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),              // 140: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),             // 141: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),              // 142: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),             // 143: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),             // 144: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),              // 145: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),             // 146: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),               // 147: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),              // 148: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                           // 149: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),            // 150: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),          // 151: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),         // 152: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),            // 153: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),           // 154: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),                 // 155: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),                   // 156: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),              // 157: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),            // 158: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                          // 159: atoll.v1.Limits
+	(*Limit)(nil),                           // 160: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),                 // 161: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                           // 162: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),                // 163: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                      // 164: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),              // 165: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),                // 166: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),               // 167: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),             // 168: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),               // 169: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),              // 170: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                            // 171: atoll.v1.User
+	(*CreateUserRequest)(nil),               // 172: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),                // 173: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 174: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),               // 175: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),             // 176: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),              // 177: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),             // 178: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),               // 179: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),              // 180: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                            // 181: atoll.v1.Task
+	(*ListTasksRequest)(nil),                // 182: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),               // 183: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),                  // 184: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),               // 185: atoll.v1.CancelTaskRequest
+	(*Remote)(nil),                          // 186: atoll.v1.Remote
+	(*CopyState)(nil),                       // 187: atoll.v1.CopyState
+	(*RemoteSummary)(nil),                   // 188: atoll.v1.RemoteSummary
+	(*Copy)(nil),                            // 189: atoll.v1.Copy
+	(*RemoteWork)(nil),                      // 190: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),                     // 191: atoll.v1.RemoteTasks
+	(*RestoredCluster)(nil),                 // 192: atoll.v1.RestoredCluster
+	(*AddRemoteRequest)(nil),                // 193: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),              // 194: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),             // 195: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),              // 196: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),             // 197: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),            // 198: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),             // 199: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),            // 200: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),             // 201: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),        // 202: atoll.v1.SetRemoteScheduleRequest
+	(*RemoteRule)(nil),                      // 203: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),                // 204: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),            // 205: atoll.v1.SetRemoteRuleRequest
+	(*ListExpiringCopiesRequest)(nil),       // 206: atoll.v1.ListExpiringCopiesRequest
+	(*SetRemoteRuleResponse)(nil),           // 207: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),         // 208: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),         // 209: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),        // 210: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),          // 211: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),         // 212: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),               // 213: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),              // 214: atoll.v1.ListCopiesResponse
+	(*RemoteScrub)(nil),                     // 215: atoll.v1.RemoteScrub
+	(*SetRemoteScrubRequest)(nil),           // 216: atoll.v1.SetRemoteScrubRequest
+	(*RestoreLoss)(nil),                     // 217: atoll.v1.RestoreLoss
+	(*LostRange)(nil),                       // 218: atoll.v1.LostRange
+	(*VerifyRemoteRequest)(nil),             // 219: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),        // 220: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),              // 221: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),                    // 222: atoll.v1.MountRequest
+	(*MountInfo)(nil),                       // 223: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),                  // 224: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),                 // 225: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),               // 226: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),              // 227: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),               // 228: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),              // 229: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),                    // 230: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),               // 231: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),        // 232: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil),       // 233: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),              // 234: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),             // 235: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),          // 236: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),         // 237: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),                     // 238: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),              // 239: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),             // 240: atoll.v1.ListClientsResponse
+	(*Client)(nil),                          // 241: atoll.v1.Client
+	(*Mirror)(nil),                          // 242: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),             // 243: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),              // 244: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),             // 245: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),             // 246: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),               // 247: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),            // 248: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),             // 249: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),             // 250: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),            // 251: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),             // 252: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),            // 253: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),              // 254: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),             // 255: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),                    // 256: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),                    // 257: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),           // 258: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),          // 259: atoll.v1.ExchangeMirrorResponse
+	(*ReportMirrorRequest)(nil),             // 260: atoll.v1.ReportMirrorRequest
+	(*ReportMirrorResponse)(nil),            // 261: atoll.v1.ReportMirrorResponse
+	(*GetMirrorPagesRequest)(nil),           // 262: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),          // 263: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),               // 264: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),              // 265: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),                   // 266: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),                 // 267: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),                // 268: atoll.v1.ListKeysResponse
+	(*Key)(nil),                             // 269: atoll.v1.Key
+	(*GetKeyRequest)(nil),                   // 270: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),                  // 271: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                      // 272: atoll.v1.KeyElement
+	(*InjectRequest)(nil),                   // 273: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),                  // 274: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),                  // 275: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),                 // 276: atoll.v1.AddNodeResponse
+	(*AccessKey)(nil),                       // 277: atoll.v1.AccessKey
+	(*CreateAccessKeyRequest)(nil),          // 278: atoll.v1.CreateAccessKeyRequest
+	(*CreateAccessKeyResponse)(nil),         // 279: atoll.v1.CreateAccessKeyResponse
+	(*ListAccessKeysRequest)(nil),           // 280: atoll.v1.ListAccessKeysRequest
+	(*ListAccessKeysResponse)(nil),          // 281: atoll.v1.ListAccessKeysResponse
+	(*RevokeAccessKeyRequest)(nil),          // 282: atoll.v1.RevokeAccessKeyRequest
+	nil,                                     // 283: atoll.v1.Volume.PropertiesEntry
+	nil,                                     // 284: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                                     // 285: atoll.v1.Version.PropertiesEntry
+	nil,                                     // 286: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                                     // 287: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                                     // 288: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                                     // 289: atoll.v1.Entry.PropertiesEntry
+	nil,                                     // 290: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                                     // 291: atoll.v1.MirrorMedium.PropertiesEntry
+	(*durationpb.Duration)(nil),             // 292: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),           // 293: google.protobuf.Timestamp
 }
 var file_atoll_proto_depIdxs = []int32{
-	290, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
-	291, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
+	292, // 0: atoll.v1.StartMaintenanceRequest.duration:type_name -> google.protobuf.Duration
+	293, // 1: atoll.v1.StartMaintenanceResponse.until:type_name -> google.protobuf.Timestamp
 	8,   // 2: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	11,  // 3: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	27,  // 4: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	291, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	293, // 5: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	23,  // 6: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	24,  // 7: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	25,  // 8: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	22,  // 9: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	8,   // 10: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
-	186, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	202, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	188, // 11: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	204, // 12: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	22,  // 13: atoll.v1.GetStatusResponse.causes:type_name -> atoll.v1.Problem
 	26,  // 14: atoll.v1.GetStatusResponse.classes:type_name -> atoll.v1.ClassSpace
 	22,  // 15: atoll.v1.Problem.consequences:type_name -> atoll.v1.Problem
-	290, // 16: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	291, // 17: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	291, // 18: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	292, // 16: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	293, // 17: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	293, // 18: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	30,  // 19: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	290, // 20: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	291, // 21: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	292, // 20: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	293, // 21: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	31,  // 22: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	38,  // 23: atoll.v1.ListLossesResponse.losses:type_name -> atoll.v1.Loss
 	44,  // 24: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	290, // 25: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	292, // 25: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	51,  // 26: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	290, // 27: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	291, // 28: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	292, // 27: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	293, // 28: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	58,  // 29: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	73,  // 30: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	69,  // 31: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	291, // 32: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	291, // 33: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	290, // 34: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	291, // 35: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	291, // 36: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	293, // 32: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	293, // 33: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	292, // 34: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	293, // 35: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	293, // 36: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	77,  // 37: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	291, // 38: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	291, // 39: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	291, // 40: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	291, // 41: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	291, // 42: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	293, // 38: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	293, // 39: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	293, // 40: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	293, // 41: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	293, // 42: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	86,  // 43: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	88,  // 44: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	87,  // 45: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	290, // 46: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	290, // 47: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	291, // 48: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	281, // 49: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	157, // 50: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	291, // 51: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	292, // 46: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	292, // 47: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	293, // 48: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	283, // 49: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	159, // 50: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	293, // 51: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	90,  // 52: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	185, // 53: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	290, // 54: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
-	291, // 55: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	187, // 53: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	292, // 54: atoll.v1.Volume.cold_after:type_name -> google.protobuf.Duration
+	293, // 55: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	90,  // 56: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	90,  // 57: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	282, // 58: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	157, // 59: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	290, // 60: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
-	290, // 61: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
+	284, // 58: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	159, // 59: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	292, // 60: atoll.v1.CreateVolumeRequest.cold_after:type_name -> google.protobuf.Duration
+	292, // 61: atoll.v1.SetRedundancyRequest.cold_after:type_name -> google.protobuf.Duration
 	89,  // 62: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	89,  // 63: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	291, // 64: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	291, // 65: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	283, // 66: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	284, // 67: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	115, // 68: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	116, // 69: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	115, // 70: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	115, // 71: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	115, // 72: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	115, // 73: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	285, // 74: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	133, // 75: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	137, // 76: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	136, // 77: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	286, // 78: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	291, // 79: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	287, // 80: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	147, // 81: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	288, // 82: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	158, // 83: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	158, // 84: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	158, // 85: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	158, // 86: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	158, // 87: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	158, // 88: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	157, // 89: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	291, // 90: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	291, // 91: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	291, // 92: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	291, // 93: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	162, // 94: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	291, // 95: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	291, // 96: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	169, // 97: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	290, // 98: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	291, // 99: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	291, // 100: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	291, // 101: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	188, // 102: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	179, // 103: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	213, // 104: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
-	291, // 105: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	291, // 106: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	291, // 107: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	290, // 108: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	185, // 109: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	291, // 110: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	291, // 111: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	215, // 112: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
+	293, // 64: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	293, // 65: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	285, // 66: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	286, // 67: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	117, // 68: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	118, // 69: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	117, // 70: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	117, // 71: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	117, // 72: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	117, // 73: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	287, // 74: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	135, // 75: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	139, // 76: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	138, // 77: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	288, // 78: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	293, // 79: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	289, // 80: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	149, // 81: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	290, // 82: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	160, // 83: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	160, // 84: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	160, // 85: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	160, // 86: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	160, // 87: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	160, // 88: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	159, // 89: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	293, // 90: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	293, // 91: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	293, // 92: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	293, // 93: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	164, // 94: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	293, // 95: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	293, // 96: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	171, // 97: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	292, // 98: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	293, // 99: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	293, // 100: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	293, // 101: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	190, // 102: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	181, // 103: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	215, // 104: atoll.v1.Remote.scrub:type_name -> atoll.v1.RemoteScrub
+	293, // 105: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	293, // 106: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	293, // 107: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	292, // 108: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	187, // 109: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	293, // 110: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	293, // 111: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	217, // 112: atoll.v1.RemoteWork.loss:type_name -> atoll.v1.RestoreLoss
 	17,  // 113: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	179, // 114: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	190, // 115: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	291, // 116: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	184, // 117: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	184, // 118: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	184, // 119: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	186, // 120: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	185, // 121: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	290, // 122: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
-	291, // 123: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
-	290, // 124: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
-	290, // 125: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
-	203, // 126: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
-	200, // 127: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
-	201, // 128: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
-	201, // 129: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
-	202, // 130: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
-	187, // 131: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	187, // 132: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
-	290, // 133: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
-	291, // 134: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
-	290, // 135: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
-	216, // 136: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
-	291, // 137: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	290, // 138: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
-	221, // 139: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	290, // 140: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	291, // 141: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	291, // 142: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	290, // 143: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	228, // 144: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	291, // 145: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	229, // 146: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	229, // 147: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	229, // 148: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	229, // 149: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	229, // 150: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	291, // 151: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	181, // 114: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	192, // 115: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	293, // 116: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	186, // 117: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	186, // 118: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	186, // 119: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	188, // 120: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	187, // 121: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	292, // 122: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	293, // 123: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	292, // 124: atoll.v1.RemoteRule.keep_deleted:type_name -> google.protobuf.Duration
+	292, // 125: atoll.v1.SetRemoteRuleRequest.keep_deleted:type_name -> google.protobuf.Duration
+	205, // 126: atoll.v1.ListExpiringCopiesRequest.rule:type_name -> atoll.v1.SetRemoteRuleRequest
+	202, // 127: atoll.v1.ListExpiringCopiesRequest.schedules:type_name -> atoll.v1.SetRemoteScheduleRequest
+	203, // 128: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	203, // 129: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	204, // 130: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	189, // 131: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	189, // 132: atoll.v1.ListCopiesResponse.unfinished:type_name -> atoll.v1.Copy
+	292, // 133: atoll.v1.RemoteScrub.interval:type_name -> google.protobuf.Duration
+	293, // 134: atoll.v1.RemoteScrub.verified:type_name -> google.protobuf.Timestamp
+	292, // 135: atoll.v1.SetRemoteScrubRequest.interval:type_name -> google.protobuf.Duration
+	218, // 136: atoll.v1.RestoreLoss.ranges:type_name -> atoll.v1.LostRange
+	293, // 137: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	292, // 138: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	223, // 139: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	292, // 140: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	293, // 141: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	293, // 142: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	292, // 143: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	230, // 144: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	293, // 145: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	231, // 146: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	231, // 147: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	231, // 148: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	231, // 149: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	231, // 150: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	293, // 151: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
 	26,  // 152: atoll.v1.GetCapacityResponse.classes:type_name -> atoll.v1.ClassSpace
 	22,  // 153: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	236, // 154: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	239, // 155: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	291, // 156: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	290, // 157: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	291, // 158: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	238, // 154: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	241, // 155: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	293, // 156: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	292, // 157: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	293, // 158: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
 	22,  // 159: atoll.v1.Mirror.problem:type_name -> atoll.v1.Problem
-	290, // 160: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	240, // 161: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	290, // 162: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	240, // 163: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	290, // 164: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	254, // 165: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	255, // 166: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	289, // 167: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	290, // 168: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	291, // 169: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	255, // 170: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	137, // 171: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	264, // 172: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	291, // 173: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	267, // 174: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	291, // 175: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	267, // 176: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	270, // 177: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	291, // 178: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	270, // 179: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	290, // 180: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	291, // 181: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
-	291, // 182: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
-	290, // 183: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
-	275, // 184: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
-	275, // 185: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
+	292, // 160: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	242, // 161: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	292, // 162: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	242, // 163: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	292, // 164: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	256, // 165: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	257, // 166: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	291, // 167: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	292, // 168: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	293, // 169: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	257, // 170: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	139, // 171: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	266, // 172: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	293, // 173: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	269, // 174: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	293, // 175: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	269, // 176: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	272, // 177: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	293, // 178: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	272, // 179: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	292, // 180: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	293, // 181: atoll.v1.AccessKey.created:type_name -> google.protobuf.Timestamp
+	293, // 182: atoll.v1.AccessKey.expires:type_name -> google.protobuf.Timestamp
+	292, // 183: atoll.v1.CreateAccessKeyRequest.life:type_name -> google.protobuf.Duration
+	277, // 184: atoll.v1.CreateAccessKeyResponse.key:type_name -> atoll.v1.AccessKey
+	277, // 185: atoll.v1.ListAccessKeysResponse.keys:type_name -> atoll.v1.AccessKey
 	18,  // 186: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
 	28,  // 187: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
 	32,  // 188: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
@@ -20913,247 +21036,249 @@ var file_atoll_proto_depIdxs = []int32{
 	83,  // 218: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
 	84,  // 219: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
 	101, // 220: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	105, // 221: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	109, // 222: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	106, // 223: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	110, // 224: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	111, // 225: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	113, // 226: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	107, // 221: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	111, // 222: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	108, // 223: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	112, // 224: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	113, // 225: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	115, // 226: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
 	102, // 227: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
 	103, // 228: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	104, // 229: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	91,  // 230: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	93,  // 231: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	95,  // 232: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	97,  // 233: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	99,  // 234: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	116, // 235: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	118, // 236: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	120, // 237: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	121, // 238: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	123, // 239: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	124, // 240: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	126, // 241: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	127, // 242: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	129, // 243: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	130, // 244: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	131, // 245: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	134, // 246: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	138, // 247: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	140, // 248: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	142, // 249: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	143, // 250: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	145, // 251: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	148, // 252: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	149, // 253: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	151, // 254: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	153, // 255: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	154, // 256: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	155, // 257: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	156, // 258: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	161, // 259: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	159, // 260: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	163, // 261: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	164, // 262: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	166, // 263: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	167, // 264: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	170, // 265: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	171, // 266: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	173, // 267: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	177, // 268: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	174, // 269: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	175, // 270: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	180, // 271: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	182, // 272: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	183, // 273: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	191, // 274: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	192, // 275: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	194, // 276: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	196, // 277: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	197, // 278: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	199, // 279: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	200, // 280: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	204, // 281: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
-	203, // 282: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	206, // 283: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	207, // 284: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	209, // 285: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	211, // 286: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	217, // 287: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	214, // 288: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
-	218, // 289: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	219, // 290: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	220, // 291: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	222, // 292: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	224, // 293: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	241, // 294: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	242, // 295: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	244, // 296: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	245, // 297: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	246, // 298: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	247, // 299: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	248, // 300: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	250, // 301: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	252, // 302: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	256, // 303: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	258, // 304: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
-	260, // 305: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	262, // 306: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	226, // 307: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	230, // 308: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	232, // 309: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	234, // 310: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	237, // 311: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	265, // 312: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	268, // 313: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	9,   // 314: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	12,  // 315: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	14,  // 316: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	16,  // 317: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	271, // 318: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	273, // 319: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	276, // 320: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
-	278, // 321: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
-	280, // 322: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
-	19,  // 323: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	29,  // 324: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	30,  // 325: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	37,  // 326: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
-	89,  // 327: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
-	35,  // 328: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
-	30,  // 329: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	41,  // 330: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
-	43,  // 331: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	46,  // 332: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
-	50,  // 333: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	53,  // 334: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	55,  // 335: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	48,  // 336: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	21,  // 337: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
-	1,   // 338: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
-	3,   // 339: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
-	5,   // 340: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
-	7,   // 341: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
-	57,  // 342: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	57,  // 343: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	57,  // 344: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	62,  // 345: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	64,  // 346: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	66,  // 347: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	68,  // 348: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	73,  // 349: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	68,  // 350: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	72,  // 351: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	76,  // 352: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	79,  // 353: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	81,  // 354: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	82,  // 355: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	85,  // 356: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	89,  // 357: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	108, // 358: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	89,  // 359: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	107, // 360: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	89,  // 361: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	112, // 362: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	114, // 363: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	89,  // 364: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	89,  // 365: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	89,  // 366: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	92,  // 367: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	94,  // 368: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	96,  // 369: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	98,  // 370: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	100, // 371: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	117, // 372: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	119, // 373: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	117, // 374: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	122, // 375: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	115, // 376: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	125, // 377: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	115, // 378: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	128, // 379: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	89,  // 380: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	179, // 381: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	132, // 382: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	135, // 383: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	139, // 384: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	141, // 385: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	115, // 386: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	144, // 387: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	146, // 388: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	147, // 389: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	150, // 390: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	152, // 391: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	147, // 392: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	147, // 393: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	147, // 394: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	147, // 395: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	157, // 396: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	160, // 397: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	162, // 398: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	165, // 399: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	147, // 400: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	168, // 401: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	169, // 402: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	172, // 403: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	169, // 404: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	178, // 405: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	169, // 406: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	176, // 407: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	181, // 408: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	179, // 409: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	179, // 410: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	184, // 411: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	193, // 412: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	195, // 413: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	184, // 414: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	198, // 415: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	189, // 416: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	185, // 417: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	212, // 418: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
-	205, // 419: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	201, // 420: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	208, // 421: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	210, // 422: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	212, // 423: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	189, // 424: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	213, // 425: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
-	189, // 426: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	189, // 427: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	221, // 428: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	223, // 429: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	225, // 430: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	240, // 431: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	243, // 432: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	240, // 433: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	240, // 434: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	240, // 435: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	240, // 436: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	249, // 437: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	251, // 438: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	253, // 439: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	257, // 440: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	259, // 441: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
-	261, // 442: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	263, // 443: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	227, // 444: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	231, // 445: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	233, // 446: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	235, // 447: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	238, // 448: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	266, // 449: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	269, // 450: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	10,  // 451: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	13,  // 452: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	15,  // 453: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	179, // 454: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	272, // 455: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	274, // 456: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	277, // 457: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
-	279, // 458: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
-	275, // 459: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
-	323, // [323:460] is the sub-list for method output_type
-	186, // [186:323] is the sub-list for method input_type
+	104, // 229: atoll.v1.VolumeService.SalvageVolume:input_type -> atoll.v1.SalvageVolumeRequest
+	106, // 230: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	91,  // 231: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	93,  // 232: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	95,  // 233: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	97,  // 234: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	99,  // 235: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	118, // 236: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	120, // 237: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	122, // 238: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	123, // 239: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	125, // 240: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	126, // 241: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	128, // 242: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	129, // 243: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	131, // 244: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	132, // 245: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	133, // 246: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	136, // 247: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	140, // 248: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	142, // 249: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	144, // 250: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	145, // 251: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	147, // 252: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	150, // 253: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	151, // 254: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	153, // 255: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	155, // 256: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	156, // 257: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	157, // 258: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	158, // 259: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	163, // 260: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	161, // 261: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	165, // 262: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	166, // 263: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	168, // 264: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	169, // 265: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	172, // 266: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	173, // 267: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	175, // 268: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	179, // 269: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	176, // 270: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	177, // 271: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	182, // 272: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	184, // 273: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	185, // 274: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	193, // 275: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	194, // 276: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	196, // 277: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	198, // 278: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	199, // 279: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	201, // 280: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	202, // 281: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	206, // 282: atoll.v1.RemoteService.ListExpiringCopies:input_type -> atoll.v1.ListExpiringCopiesRequest
+	205, // 283: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	208, // 284: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	209, // 285: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	211, // 286: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	213, // 287: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	219, // 288: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	216, // 289: atoll.v1.RemoteService.SetRemoteScrub:input_type -> atoll.v1.SetRemoteScrubRequest
+	220, // 290: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	221, // 291: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	222, // 292: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	224, // 293: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	226, // 294: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	243, // 295: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	244, // 296: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	246, // 297: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	247, // 298: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	248, // 299: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	249, // 300: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	250, // 301: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	252, // 302: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	254, // 303: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	258, // 304: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	260, // 305: atoll.v1.MirrorService.ReportMirror:input_type -> atoll.v1.ReportMirrorRequest
+	262, // 306: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	264, // 307: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	228, // 308: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	232, // 309: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	234, // 310: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	236, // 311: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	239, // 312: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	267, // 313: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	270, // 314: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	9,   // 315: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	12,  // 316: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	14,  // 317: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	16,  // 318: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	273, // 319: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	275, // 320: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	278, // 321: atoll.v1.S3Service.CreateAccessKey:input_type -> atoll.v1.CreateAccessKeyRequest
+	280, // 322: atoll.v1.S3Service.ListAccessKeys:input_type -> atoll.v1.ListAccessKeysRequest
+	282, // 323: atoll.v1.S3Service.RevokeAccessKey:input_type -> atoll.v1.RevokeAccessKeyRequest
+	19,  // 324: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	29,  // 325: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	30,  // 326: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	37,  // 327: atoll.v1.ClusterService.ListLosses:output_type -> atoll.v1.ListLossesResponse
+	89,  // 328: atoll.v1.ClusterService.AdoptSegments:output_type -> atoll.v1.Volume
+	35,  // 329: atoll.v1.ClusterService.DiscardSegments:output_type -> atoll.v1.DiscardSegmentsResponse
+	30,  // 330: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	41,  // 331: atoll.v1.ClusterService.ListReplacementWarnings:output_type -> atoll.v1.ListReplacementWarningsResponse
+	43,  // 332: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	46,  // 333: atoll.v1.ClusterService.SetConfig:output_type -> atoll.v1.SetConfigResponse
+	50,  // 334: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	53,  // 335: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	55,  // 336: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	48,  // 337: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	21,  // 338: atoll.v1.ClusterService.FinalizeUpgrade:output_type -> atoll.v1.FinalizeUpgradeResponse
+	1,   // 339: atoll.v1.HostService.DrainHost:output_type -> atoll.v1.DrainHostResponse
+	3,   // 340: atoll.v1.HostService.StartMaintenance:output_type -> atoll.v1.StartMaintenanceResponse
+	5,   // 341: atoll.v1.HostService.EndMaintenance:output_type -> atoll.v1.EndMaintenanceResponse
+	7,   // 342: atoll.v1.HostService.HandOverMedia:output_type -> atoll.v1.HandOverMediaResponse
+	57,  // 343: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	57,  // 344: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	57,  // 345: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	62,  // 346: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	64,  // 347: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	66,  // 348: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	68,  // 349: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	73,  // 350: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	68,  // 351: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	72,  // 352: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	76,  // 353: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	79,  // 354: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	81,  // 355: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	82,  // 356: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	85,  // 357: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	89,  // 358: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	110, // 359: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	89,  // 360: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	109, // 361: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	89,  // 362: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	114, // 363: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	116, // 364: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	89,  // 365: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	89,  // 366: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	105, // 367: atoll.v1.VolumeService.SalvageVolume:output_type -> atoll.v1.SalvageVolumeResponse
+	89,  // 368: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	92,  // 369: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	94,  // 370: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	96,  // 371: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	98,  // 372: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	100, // 373: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	119, // 374: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	121, // 375: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	119, // 376: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	124, // 377: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	117, // 378: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	127, // 379: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	117, // 380: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	130, // 381: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	89,  // 382: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	181, // 383: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	134, // 384: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	137, // 385: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	141, // 386: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	143, // 387: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	117, // 388: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	146, // 389: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	148, // 390: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	149, // 391: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	152, // 392: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	154, // 393: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	149, // 394: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	149, // 395: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	149, // 396: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	149, // 397: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	159, // 398: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	162, // 399: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	164, // 400: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	167, // 401: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	149, // 402: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	170, // 403: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	171, // 404: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	174, // 405: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	171, // 406: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	180, // 407: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	171, // 408: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	178, // 409: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	183, // 410: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	181, // 411: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	181, // 412: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	186, // 413: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	195, // 414: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	197, // 415: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	186, // 416: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	200, // 417: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	191, // 418: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	187, // 419: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	214, // 420: atoll.v1.RemoteService.ListExpiringCopies:output_type -> atoll.v1.ListCopiesResponse
+	207, // 421: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	203, // 422: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	210, // 423: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	212, // 424: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	214, // 425: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	191, // 426: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	215, // 427: atoll.v1.RemoteService.SetRemoteScrub:output_type -> atoll.v1.RemoteScrub
+	191, // 428: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	191, // 429: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	223, // 430: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	225, // 431: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	227, // 432: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	242, // 433: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	245, // 434: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	242, // 435: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	242, // 436: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	242, // 437: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	242, // 438: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	251, // 439: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	253, // 440: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	255, // 441: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	259, // 442: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	261, // 443: atoll.v1.MirrorService.ReportMirror:output_type -> atoll.v1.ReportMirrorResponse
+	263, // 444: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	265, // 445: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	229, // 446: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	233, // 447: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	235, // 448: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	237, // 449: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	240, // 450: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	268, // 451: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	271, // 452: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	10,  // 453: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	13,  // 454: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	15,  // 455: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	181, // 456: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	274, // 457: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	276, // 458: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	279, // 459: atoll.v1.S3Service.CreateAccessKey:output_type -> atoll.v1.CreateAccessKeyResponse
+	281, // 460: atoll.v1.S3Service.ListAccessKeys:output_type -> atoll.v1.ListAccessKeysResponse
+	277, // 461: atoll.v1.S3Service.RevokeAccessKey:output_type -> atoll.v1.AccessKey
+	324, // [324:462] is the sub-list for method output_type
+	186, // [186:324] is the sub-list for method input_type
 	186, // [186:186] is the sub-list for extension type_name
 	186, // [186:186] is the sub-list for extension extendee
 	0,   // [0:186] is the sub-list for field type_name
@@ -21169,19 +21294,19 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[47].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[89].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[102].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[123].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[147].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[173].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[206].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[214].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[235].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[125].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[149].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[175].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[208].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[216].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[237].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   290,
+			NumMessages:   292,
 			NumExtensions: 0,
 			NumServices:   16,
 		},
