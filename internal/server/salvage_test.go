@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/gateway/resp"
+	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -241,14 +242,21 @@ func TestRestoreOfDamagedDatabases(t *testing.T) {
 func TestSalvageAfterAnyLostSegment(t *testing.T) {
 	runWithDamage(t, func(t *testing.T, r *damageRig) {
 		const size = 64 << 20
-		states := []string{"0000", "1000", "1200", "1230", "1000", "1004", "5004"}
-		versions := map[string]string{"a": "1000", "b": "1230", "c": "1004", "d": "5004", "e": "5004"}
-		history := func(name string) (segments []atoll.SegmentID, manifest atoll.SegmentID) {
+		states := []string{"0000", "1000", "1200", "1230", "1000", "1004", "5004", "5604"}
+		versions := map[string]string{"a": "1000", "b": "1230", "c": "1004"}
+		fill := func(name string, mib int64) { // Segments with this much live data are not compacted.
+			dev := open(t, r.Server, name)
+			defer export.Release(dev)
+			put(t, dev, mib<<20, 256<<10, 8)
+		}
+		history := func(name string) atoll.MediumID {
 			create(t, r.Server, name, "writethrough")
+			fill(name, 1)
 			r.write(name, 0, 1)
 			r.version(name, "a")
 			succeeds(t)(r.control.ResizeVolume(t.Context(), name, 2*size, false))
 			r.close(name)
+			fill(name, 2)
 			r.write(name, 1, 2)
 			r.write(name, 2, 3)
 			r.version(name, "b")
@@ -256,60 +264,45 @@ func TestSalvageAfterAnyLostSegment(t *testing.T) {
 			r.write(name, 3, 4)
 			r.version(name, "c")
 			r.close(name)
+			fill(name, 3)
 			r.write(name, 0, 5)
-			h := r.close(name)
-			copies, err := r.Nodes().List(t.Context(), h.Medium)
-			noError(t, err)
-			for _, c := range copies {
-				if !slices.Contains(segments, c.Seg) {
-					segments = append(segments, c.Seg)
+			r.close(name)
+			fill(name, 4)
+			r.write(name, 1, 6)
+			return r.close(name).Medium
+		}
+		var media []atoll.MediumID
+		for i := range 6 { // The history has four hot segments and about two bulk ones.
+			media = append(media, history(fmt.Sprint("disk", i)))
+		}
+		r.whileStopped(func() {
+			for i, id := range media {
+				replicas := r.segmentFiles(id.String() + "-*")
+				for _, path := range r.segmentFiles(strings.TrimSuffix(filepath.Base(replicas[i%(len(replicas)/3)]), ".seg")) {
+					noError(t, os.Remove(path))
 				}
 			}
-			return segments, h.Manifest.Seg
-		}
-		var doomed []atoll.SegmentID
-		lostManifest := ""
-		for count := 1; len(doomed) < count; {
-			name := fmt.Sprint("disk", len(doomed))
-			segments, manifest := history(name)
-			count, doomed = len(segments), append(doomed, segments[len(doomed)])
-			if doomed[len(doomed)-1] == manifest {
-				lostManifest = name
-			}
-		}
-		aged, _ := history("aged") // It loses the beginning of its log, so it needs an earlier manifest.
-		r.version("aged", "d")
-		r.version("aged", "e")
-		newest := r.close("aged").Manifest
-		r.whileStopped(func() {
-			for _, seg := range append(doomed, aged[0]) {
-				r.remove(seg)
-			}
-			for _, path := range r.segmentFiles(newest.Seg.String()) {
-				f, err := os.OpenFile(path, os.O_WRONLY, 0)
-				noError(t, err)
-				noError(t, errors.Join(errorOf(f.WriteAt([]byte("damage"), newest.Block.Bytes())), f.Close()))
-			}
 		})
-		want(t, errorOf(r.blocks("aged")), atoll.ErrCorrupt)
-		r.salvageAndCompare("aged", states, versions)
-		r.wantBlocks("aged", "5004")
-		r.wantBlocks("aged@e", "5004")
-		for i := range doomed {
-			r.salvageAndCompare(fmt.Sprint("disk", i), states, versions)
+		salvaged := 0
+		for i, id := range media {
+			name := fmt.Sprint("disk", i)
+			_, err := medium.ReadState(t.Context(), r.Media().MediumOptions(), id)
+			if err != nil { // Without its manifest, the volume stays as it is.
+				want(t, errorOf(r.control.SalvageVolume(t.Context(), &atollv1.SalvageVolumeRequest{Name: name})), atoll.ErrCorrupt)
+				want(t, errorOf(r.blocks(name)), atoll.ErrCorrupt)
+			} else if r.salvageAndCompare(name, states, versions) {
+				salvaged++
+			}
 		}
-		r.wantBlocks(lostManifest, "5004") // Its log is whole.
-		list, err := r.control.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: lostManifest})
-		noError(t, err)
-		is(t, int64(size))(list.Versions[0].SizeBytes, nil)
-		is(t, "[a b c]")(fmt.Sprint(r.versions(lostManifest)), nil)
-		checkAll(t, r.Server, lostManifest)
+		if salvaged == 0 {
+			t.Error("no volume needed a salvage")
+		}
 	})
 }
 
 // salvageAndCompare salvages a volume if it does not open. It must then have the last of its states, or
 // an earlier one if a loss was reported.
-func (r *damageRig) salvageAndCompare(name string, states []string, versions map[string]string) {
+func (r *damageRig) salvageAndCompare(name string, states []string, versions map[string]string) (salvaged bool) {
 	t, possible := r.t, states[len(states)-1:]
 	salvage := func(dryRun bool) (*atollv1.SalvageVolumeResponse, error) {
 		return r.control.SalvageVolume(t.Context(), &atollv1.SalvageVolumeRequest{Name: name, DryRun: dryRun})
@@ -326,6 +319,7 @@ func (r *damageRig) salvageAndCompare(name string, states []string, versions map
 			possible = states
 		}
 		r.close(name)
+		salvaged = true
 	}
 	want(t, errorOf(salvage(false)), atoll.ErrInvalid)
 	compare := func(name string, possible ...string) {
@@ -339,6 +333,7 @@ func (r *damageRig) salvageAndCompare(name string, states []string, versions map
 	for _, label := range r.versions(name) {
 		compare(name+"@"+label, versions[label])
 	}
+	return salvaged
 }
 
 func TestCopiesGoOnPastDamage(t *testing.T) {

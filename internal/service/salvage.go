@@ -61,9 +61,6 @@ func (b *Backend) tryOpen(ctx context.Context, rec catalog.Medium) error {
 }
 
 func describeLoss(loss medium.Loss) (lines []string) {
-	if loss.FellBack {
-		lines = append(lines, "the newest manifest, for which an earlier one is used: deleted versions may return, changes of their names and protection may be undone, and clones may be damaged")
-	}
 	if loss.Truncated {
 		line := "the last writes and the versions among them, from the first damage in the log on"
 		if loss.LogBytes > atoll.BlockSize {
