@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -46,7 +47,7 @@ print(maps[-1][0])`)
 	}
 }
 
-// A lock leaves the cached pages of a sole mount, and those of a reader while nobody changes the file.
+// SQLite's locks leave the cached pages of a sole mount, and a reader's do while nobody changes the file.
 func TestLocksKeepPages(t *testing.T) {
 	p := newPrimary(t)
 	m := p.mountCounted(t, false, Options{})
@@ -58,12 +59,17 @@ func TestLocksKeepPages(t *testing.T) {
 		}
 	}
 	shell(t, m.Dir(), "echo 1 >a")
-	keepsPages("exec 3<a; flock 3; flock -u 3; cat a")
+	keepsPages(python(t, `
+import fcntl
+f = open("a", "r+b")
+fcntl.lockf(f, fcntl.LOCK_EX, 512, 1 << 30)
+fcntl.lockf(f, fcntl.LOCK_UN)`) + "; cat a")
 	shell(t, p.mount(false, Options{}).Dir(), "mv a b; echo 2 >a")
 	keepsPages("flock -s a cat a")
 }
 
-// What a sole mount has changed in a mapping under a lock is written back when a second mount comes.
+// What a sole mount has changed in a mapping under a lock is written back by the unlock, since it may be paused
+// or cut off when a second mount comes.
 func TestSecondMountGetsMappedChanges(t *testing.T) {
 	p := newPrimary(t)
 	s := startScript(t, p.mount(false, Options{}).Dir())
@@ -76,13 +82,16 @@ m[0] = 7
 fcntl.flock(f, fcntl.LOCK_UN)
 print("$", flush=True)
 sys.stdin.read()`), "")
-	dir := p.mount(true, Options{}).Dir()
-	eventually(t, func() error { // The kernel by itself would take 30 s.
-		if got, err := os.ReadFile(dir + "/file"); string(got) != "\a\n" {
-			return fmt.Errorf("the second mount reads %q, %v", got, err)
-		}
-		return nil
-	})
+	c, first := p.f.Attach(fs.ClientOptions{}), make([]byte, 1)
+	defer c.Close()
+	file, err := c.Lookup(fs.Root, "file")
+	no(t, err)
+	if _, err := c.Read(t.Context(), file.Ino, first, 0); first[0] != 7 {
+		t.Errorf("the primary has %q after the unlock, %v", first, err)
+	}
+	if got, err := os.ReadFile(p.mount(true, Options{}).Dir() + "/file"); string(got) != "\a\n" {
+		t.Errorf("the second mount reads %q, %v", got, err)
+	}
 }
 
 // More first locks at once than a plain user has slots do not keep the kernel's confirmations out.

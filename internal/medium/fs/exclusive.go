@@ -29,7 +29,6 @@ func (c *Client) Admit() error {
 	if f.opts.ReadOnly {
 		return nil
 	}
-	f.requestPublishing()
 	inTheWay := func(o *Client) bool { return c.isOtherMount(o) && (s.exclusive || o.session.exclusive) }
 	for _, o := range f.clients.all() {
 		if !inTheWay(o) {

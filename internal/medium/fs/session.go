@@ -87,8 +87,6 @@ type session struct {
 	unlocks []missedUnlock
 	parked  time.Time // parked is when the session was parked, or zero.
 	wanted  bool      // The session has blocked another client's lock request.
-
-	unpublished map[uint64]time.Time // These files were unlocked then without a write-back; see publish.go.
 }
 
 // ID returns the client's unique number, which stays the same after a resume.
@@ -97,7 +95,6 @@ func (c *Client) ID() uint64 { return c.id }
 // interpose puts a session between a new client and the others.
 func (c *Client) interpose(o SessionOptions) {
 	c.session = &session{owner: o.Owner, exclusive: o.Exclusive, mountPoint: o.Place, place: o.Place, pause: o.Pause, notify: c.o.Notify, lock: c.o.Lock, missed: map[Change]struct{}{}}
-	c.session.unpublished = map[uint64]time.Time{}
 	c.session.journal, c.session.disconnect = o.Journal, o.Disconnect
 	c.o.Notify, c.o.Lock = c.notifyOrKeep, c.lockOrKeep
 	c.recall = func() {
@@ -229,7 +226,7 @@ func (c *Client) park(untold []Change) (id uint64, err error) {
 	}
 	f.locks.mu.Lock()
 	defer f.locks.mu.Unlock()
-	for _, ch := range slices.Concat(untold, c.takeUnpublished()) {
+	for _, ch := range untold {
 		s.keep(ch)
 	}
 	same := len(slices.DeleteFunc(f.parked(), func(o *Client) bool { return o.session.owner != s.owner }))

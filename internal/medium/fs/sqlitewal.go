@@ -11,8 +11,13 @@ const (
 	// walIndexByte is locked in the index for as long as a process has that mapped.
 	walIndexByte = 128
 	// sqliteSharedByte is the first byte of a database's SHARED lock.
-	sqliteSharedByte = 1<<30 + 2
+	sqliteSharedByte = sqliteFirstByte + 2
+	// All of a database's locks lie between these bytes.
+	sqliteFirstByte = 1 << 30
+	sqliteLastByte  = sqliteFirstByte + 511
 )
+
+func locksSQLiteDatabase(l Lock) bool { return l.From >= sqliteFirstByte && l.To <= sqliteLastByte }
 
 // usesWALIndex reports whether a lock is the one with which SQLite uses a WAL index. mu is held.
 func (t *lockTable) usesWALIndex(h heldLock) bool {
