@@ -33,7 +33,7 @@ func (a *App) volumeRecover() *cobra.Command {
 	var yes, salvage, dryRun bool
 	cmd := &cobra.Command{
 		Use:   "recover NAME",
-		Short: "Force open a volume that is in doubt or damaged",
+		Short: "Force open a volume that is unverified or damaged",
 		Long: `Open a volume that no server can take over because part of its log has only one
 replica left, on a server or machine that shut down uncleanly. First try to
 bring back the nodes with the other replicas ("atoll node ls", "atoll doctor").

@@ -15,7 +15,7 @@ var knownBugs = []struct {
 	name    string
 	patches []patch
 }{
-	{"dead-disk-stays", []patch{{"internal/maintenance/worker.go", "w.shed, w.reassign, w.watchUnclaimed}", "w.shed, func(ctx context.Context) { if !BUG { w.reassign(ctx) } }, w.watchUnclaimed}"}}},
+	{"dead-disk-stays", []patch{{"internal/maintenance/worker.go", "w.shed, w.reassign,", "w.shed, func(ctx context.Context) { if !BUG { w.reassign(ctx) } },"}}},
 	{"repair-deadlock", []patch{{"internal/controller/repair.go", "return !set.Leaving(id) && !readable(", "return !BUG && !set.Leaving(id) && !readable("}}},
 	{"clone-redundancy", []patch{{"internal/health/clones.go", "(weakest string) {", "(weakest string) { if BUG { return }"}}},
 	{"status-misses-loss", []patch{{"internal/medium/volume/read.go", "if v.opts.OnDamage == nil ||", "if BUG || v.opts.OnDamage == nil ||"}}},
