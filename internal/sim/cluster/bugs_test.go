@@ -18,7 +18,7 @@ var knownBugs = []struct {
 	{"dead-disk-stays", []patch{{"internal/maintenance/worker.go", "w.shed, w.reassign,", "w.shed, func(ctx context.Context) { if !BUG { w.reassign(ctx) } },"}}},
 	{"repair-deadlock", []patch{{"internal/controller/repair.go", "return !set.Leaving(id) && !readable(", "return !BUG && !set.Leaving(id) && !readable("}}},
 	{"clone-redundancy", []patch{{"internal/health/clones.go", "(weakest string) {", "(weakest string) { if BUG { return }"}}},
-	{"status-misses-loss", []patch{{"internal/medium/volume/read.go", "if v.opts.OnDamage == nil ||", "if BUG || v.opts.OnDamage == nil ||"}}},
+	{"status-misses-loss", []patch{{"internal/medium/volume/read.go", "if v.opts.OnDamage != nil {", "if !BUG && v.opts.OnDamage != nil {"}}},
 	{"footer-needs-space", []patch{{"internal/stream/recover.go", "if extendErrs[k] != nil {", "if BUG && err != nil { r.core.failed(i, errors.New(err.Error())) } else if extendErrs[k] != nil {"}}},
 	{"unopened-handle", []patch{
 		{"internal/mediaset/set.go", "func usableOf(", "func (v *Set) All() []*Handle { if BUG { return slices.Collect(maps.Values(v.mu.open)) }; return v.Handles() }\nfunc usableOf("},
