@@ -130,6 +130,7 @@ type Medium struct {
 	wg     sync.WaitGroup
 
 	minimumUsed chan struct{} // minimumUsed wakes followMinimum.
+	noting      chan struct{} // noting is held while a note is drafted and appended.
 
 	// Only Open and Replay change these fields, under Options.Salvage.
 	loss      Loss

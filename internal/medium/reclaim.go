@@ -95,8 +95,7 @@ func (m *Medium) writeNote(ctx context.Context) error {
 	if n < 0 || n == m.appended.Load() && !m.tailLacksNote() || !hot.rolled.CompareAndSwap(n, -1) {
 		return nil
 	}
-	h := m.own.head()
-	ref, err := m.appendOwn(ctx, catalog.Hot, kindNote, uint64(h.Epoch), encodeNote(&h, m.noted(h)))
+	ref, err := m.appendNote(ctx)
 	if err == nil {
 		hot.noted.Store(uint64(ref.Ordinal))
 	} else if ctx.Err() != nil { // interrupted by Close, which writes it
@@ -108,11 +107,20 @@ func (m *Medium) writeNote(ctx context.Context) error {
 // NoteRecord repeats the medium's record in the log now, so that a catalog that is restored from
 // a backup learns of its last change. If that fails, a note follows the next append.
 func (m *Medium) NoteRecord(ctx context.Context) {
-	h := m.own.head()
-	if _, err := m.appendOwn(ctx, catalog.Hot, kindNote, uint64(h.Epoch), encodeNote(&h, m.noted(h))); m.note(err) != nil {
+	if _, err := m.appendNote(ctx); m.note(err) != nil {
 		m.lanes[catalog.Hot].rolled.Store(m.appended.Load())
 		m.kick(m.keeps)
 	}
+}
+
+// appendNote writes one note at a time, because Find takes the last one in the log for the newest.
+func (m *Medium) appendNote(ctx context.Context) (Ref, error) {
+	if err := acquire(ctx, m.noting); err != nil {
+		return Ref{}, err
+	}
+	defer func() { <-m.noting }()
+	h := m.own.head()
+	return m.appendOwn(ctx, catalog.Hot, kindNote, uint64(h.Epoch), encodeNote(&h, m.noted(h)))
 }
 
 // tailLacksNote reports whether the newest segment of the hot lane was written to and has
