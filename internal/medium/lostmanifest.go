@@ -10,8 +10,8 @@ import (
 
 // This file decides what Find does about manifests that do not load.
 
-// manifestPlace is what is known of a manifest before it is read. Epoch and serial number come from the header of
-// its batch, and are zero if a note led to the manifest.
+// manifestPlace is what is known of a manifest that may not load. Epoch and serial number come from its root or the
+// header of its batch. They are zero if a note led to a root that cannot be read.
 type manifestPlace struct {
 	ref    Ref
 	epoch  atoll.Epoch

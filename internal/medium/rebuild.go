@@ -443,7 +443,7 @@ func (f *finder) takeRoot(ctx context.Context, root ownRef) error {
 // takeManifest keeps a manifest if it is whole and the newest so far. An old one may have lost its parts,
 // but a node that does not answer is an error, since an older manifest must not take this one's place.
 func (f *finder) takeManifest(ctx context.Context, m manifestPlace) error {
-	err := f.load(ctx, m.ref)
+	err := f.load(ctx, &m)
 	if isDamage(err) {
 		f.broken = append(f.broken, brokenManifest{m, err})
 		return nil
@@ -470,8 +470,9 @@ func (m *foundManifest) follows(other *foundManifest) bool {
 		cmp.Compare(m.ref.Ordinal, other.ref.Ordinal), cmp.Compare(m.ref.Block, other.ref.Block)) > 0
 }
 
-// load reads a manifest with its versions and, if it is the newest, its segment table.
-func (f *finder) load(ctx context.Context, ref Ref) error {
+// load reads a manifest with its versions and, if it is the newest, its segment table. It completes the place from the root.
+func (f *finder) load(ctx context.Context, place *manifestPlace) error {
+	ref := place.ref
 	var record []byte
 	read := func(r Ref) ([]byte, error) {
 		p, err := f.read(ctx, r)
@@ -485,6 +486,7 @@ func (f *finder) load(ctx context.Context, ref Ref) error {
 	}
 	root, err := loadRoot(f.id, ref, read)
 	if root != nil {
+		place.epoch, place.serial = root.Epoch, root.Serial
 		f.takeRecord(noteBehind(record))
 		f.next = max(f.next, root.Next)
 	}
