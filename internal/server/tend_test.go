@@ -64,10 +64,10 @@ func testDeletedParentKeepsWhatClonesNeed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "disk", Now: true}); err != nil {
-		t.Fatal(err)
-	}
-	create(t, s, "disk", "writethrough") // the name is free
+	want(t, errorOf(c.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "disk", Now: true})), atoll.ErrBusy)
+	succeeds(t)(c.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "disk"}))
+	succeeds(t)(s.cat.PurgeMedium(ctx, rec.ID)) // Releases up to 0.3.0 purge it despite the protection.
+	create(t, s, "disk", "writethrough")        // the name is free
 	var kept []*atollv1.KeptMedium
 	eventually(t, "room of two versions kept", func() bool {
 		kept = keptMedia(t, c)
