@@ -29,10 +29,13 @@ func startPausing(t *testing.T, before bool) *pausing {
 	p := &pausing{before: before, paused: make(chan struct{}), goOn: make(chan struct{})}
 	_, p.shelf = start(t, resp.Options{})
 	swap := p.swapper(resp.Options{Open: p.shelf.open})
+	started := make(chan struct{})
+	defer close(started)
 	var s *shelf
 	p.addr, s = start(t, resp.Options{
 		Open: p.open,
 		Swap: func(ctx context.Context, user, first, second string) error {
+			<-started // The swap reads p.server.
 			defer p.swaps.Add(1)
 			return swap(ctx, user, first, second)
 		},
