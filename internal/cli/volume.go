@@ -43,9 +43,9 @@ that was acknowledged as durable, unless its disk lost data that it had reported
 as flushed. In that case the last writes are missing, so check the volume's
 contents (fsck) before you use it.
 
---salvage opens a volume, file system or database whose log is damaged on all
-replicas. It keeps the writes before the damage, permanently gives up the later
-ones, and lists what is lost.`,
+--salvage opens a volume, file system or database whose log or newest manifest
+is damaged on all replicas. It keeps the writes before the damage, permanently
+gives up the later ones, and lists what is lost.`,
 		Args: exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if salvage {

@@ -77,7 +77,7 @@ func (v *Set) Salvage(ctx context.Context, rec catalog.Medium, dryRun bool) (med
 	}
 	defer resume()
 	opts := v.MediumOptions()
-	opts.Salvage = true
+	opts.Salvage = medium.SalvageManifest
 	if dryRun {
 		loss, err := medium.Assess(ctx, opts, rec.ID)
 		return loss, v.explainUnverified(rec, err)
@@ -92,7 +92,8 @@ func (v *Set) salvage(ctx context.Context, opts medium.Options, rec catalog.Medi
 		err = v.withMedium(ctx, opts, rec, func(m *medium.Medium) (err error) {
 			done, err = volume.Salvage(ctx, m, v.VolumeOptions(rec.ID), skipLog)
 			now := m.Loss()
-			loss.Truncated, loss.LogBytes, loss.DataBytes = now.Truncated, now.LogBytes, max(loss.DataBytes, now.DataBytes)
+			loss.FellBack, loss.Truncated = loss.FellBack || now.FellBack, now.Truncated
+			loss.LogBytes, loss.DataBytes = now.LogBytes, max(loss.DataBytes, now.DataBytes)
 			if medium.Damaged(err) && !skipLog { // The log changes a part of the map that is lost.
 				done, skipLog, err = false, true, nil
 			}
@@ -137,7 +138,7 @@ func (v *Set) RestoreUnopenable(ctx context.Context, rec catalog.Medium, number 
 	}
 	defer resume()
 	opts := v.MediumOptions()
-	opts.Salvage, opts.Force = true, save == nil
+	opts.Salvage, opts.Force = medium.SalvageLog, save == nil
 	if out.Loss, err = v.salvage(ctx, opts, rec); err != nil {
 		return out, v.explainUnverified(rec, err)
 	}

@@ -331,5 +331,5 @@ func (t *thresholds) of(o atoll.Ordinal, s *slot) float64 {
 // defers reports whether a segment could be compacted, but is below its threshold. The caller holds Medium.mu.
 func (t *thresholds) defers(o atoll.Ordinal, s *slot, usual atoll.BlockNo, total map[atoll.Ordinal]int32) bool {
 	v, ok := t.r.m.judge(o, s, usual, total)
-	return ok && !t.r.m.worth(v.Blocks-v.Live, v.Blocks, t.of(o, s))
+	return ok && !t.r.m.worth(v.Blocks-v.Live, v.Blocks, usual, t.of(o, s))
 }

@@ -97,7 +97,7 @@ func (m *Medium) Victims(most int) []Victim {
 		v, ok := m.judge(o, s, usual, total)
 		switch least := t.of(o, s); {
 		case !ok, least > 1:
-		case m.worth(v.Blocks-v.Live, v.Blocks, least):
+		case m.worth(v.Blocks-v.Live, v.Blocks, usual, least):
 			v.Urgent = t.coldUrgent && t.isCold(s)
 			list = append(list, v)
 		case v.Blocks <= usual/mergeShort:
@@ -116,13 +116,20 @@ func (m *Medium) Victims(most int) []Victim {
 	return list[:min(most, len(list))]
 }
 
+// leastGain is how many blocks a compaction must gain, unless the cluster is full or there are mergeShort short segments.
+// Otherwise a quiet medium would keep the maps of all its versions, and its only manifest, in one small segment.
+const leastGain = 32
+
 // worth reports whether it pays to compact a segment of which at least a part of least
 // must be dead. Unless most of it goes, the gain must be well above what the manifest
 // costs, which will be dead itself: else compaction would feed on its own garbage.
-func (m *Medium) worth(dead, length atoll.BlockNo, least float64) bool {
+func (m *Medium) worth(dead, length, usual atoll.BlockNo, least float64) bool {
 	cost := m.cost.Load()
 	if 2*dead < length {
 		cost = 2*cost + 8
+	}
+	if least > LeastDead {
+		cost = max(cost, int64(min(leastGain, usual/mergeShort)))
 	}
 	return float64(dead) >= least*float64(length) && int64(dead) > cost
 }

@@ -136,7 +136,7 @@ func (f *foreign) reload(ctx context.Context, old *known) (*known, error) {
 			return old, nil
 		}
 		rev = h.Rev
-		k, err := f.load(ctx, h)
+		k, err := loadKnown(f.id, h, f.fetch(ctx))
 		if err == nil {
 			f.now.Store(k)
 			return k, nil
@@ -159,13 +159,13 @@ func (f *foreign) fetch(ctx context.Context) func(Ref) ([]byte, error) {
 	}
 }
 
-// load reads the manifest that a head points at.
-func (f *foreign) load(ctx context.Context, h catalog.Head) (*known, error) {
-	k := &known{rev: h.Rev, man: &manifest{Medium: f.id}, late: map[atoll.Ordinal]entry{}}
+// loadKnown reads the manifest that a head points at.
+func loadKnown(id atoll.MediumID, h catalog.Head, read func(Ref) ([]byte, error)) (*known, error) {
+	k := &known{rev: h.Rev, man: &manifest{Medium: id}, late: map[atoll.Ordinal]entry{}}
 	if h.Manifest != nil {
 		var err error
 		k.ref = fromBlockRef(h.Manifest)
-		if k.man, err = loadRoot(f.id, k.ref, f.fetch(ctx)); err != nil {
+		if k.man, err = loadRoot(id, k.ref, read); err != nil {
 			return nil, err
 		}
 	}
@@ -173,7 +173,7 @@ func (f *foreign) load(ctx context.Context, h catalog.Head) (*known, error) {
 		var entries []entry
 		if !r.IsZero() {
 			var err error
-			if entries, err = readChunk(f.id, k.man.First+i, r, f.fetch(ctx)); err != nil {
+			if entries, err = readChunk(id, k.man.First+i, r, read); err != nil {
 				return nil, err
 			}
 		}

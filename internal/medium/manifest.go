@@ -296,7 +296,7 @@ func (m *Medium) movable(d *draft, r Ref) bool {
 		return false
 	}
 	if is, known := d.leave[r.Ordinal]; known {
-		if d.ck == nil || d.ck.moved == nil || !slices.Contains(d.ck.moved.from, r.Ordinal) {
+		if !d.compacts(r.Ordinal) {
 			d.left--
 		}
 		return is
@@ -313,6 +313,11 @@ func (m *Medium) movable(d *draft, r Ref) bool {
 		d.left--
 	}
 	return is
+}
+
+// compacts reports whether a draft empties a segment.
+func (d *draft) compacts(o atoll.Ordinal) bool {
+	return d.ck != nil && d.ck.moved != nil && slices.Contains(d.ck.moved.from, o)
 }
 
 // leaves reports whether a record of the manifest must leave its segment.

@@ -37,10 +37,8 @@ type Options struct {
 	// Force has Open go on, on an operator's word, where only one copy of a segment
 	// is left and may lack the last writes (stream.Force).
 	Force bool
-	// Salvage has Open and Replay give up, on an operator's word, the hot lane from its first damage on and the blocks of
-	// lost remaps, unless a node that is down may hold them. That is permanent with the next checkpoint. Force then
-	// accepts only an intact replica.
-	Salvage bool
+	// Salvage has Open and Replay go on past damage, on an operator's word. Force then accepts only an intact replica.
+	Salvage Salvage
 	// Patient reports whether appends and reads wait for a lease in doubt for
 	// stream.MaxOutage instead of atoll.RequestTimeout. Nil: never.
 	Patient func() bool

@@ -133,7 +133,7 @@ func (m *Medium) recover(ctx context.Context, admit func() error) error {
 		return err
 	}
 	m.line.Store(newLine(m.opts, rec))
-	if m.opts.Salvage {
+	if m.opts.Salvage != 0 {
 		return m.salvage(ctx)
 	}
 	if h := m.own.head(); len(h.Unsealed) > 0 {

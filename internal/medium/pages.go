@@ -142,7 +142,11 @@ func (m *Medium) storeVersions(ctx context.Context, lane catalog.Lane, d *draft)
 		}
 		var err error
 		if root == nil { // it must leave its segment
-			if root, err = m.readOwn(ctx, v.Root); err != nil {
+			root, err = m.readOwn(ctx, v.Root)
+			if Damaged(err) && !d.compacts(v.Root.Ordinal) {
+				continue // A lost version must not stop all later manifests.
+			}
+			if err != nil {
 				return fmt.Errorf("copy root of version %d: %w", number, err)
 			}
 		}

@@ -12,8 +12,23 @@ import (
 	"github.com/atollstore/atoll/internal/wire"
 )
 
+// Salvage says what Open and Replay may give up when no replica has it. They never give up what a
+// node that is down may still hold.
+type Salvage uint8
+
+// Each level includes the one before.
+const (
+	// SalvageLog gives up the hot lane from its first damage on, and the blocks of lost remaps.
+	// That is permanent with the next checkpoint.
+	SalvageLog Salvage = iota + 1
+	// SalvageManifest also gives up a damaged manifest for an earlier one (fallback.go).
+	SalvageManifest
+)
+
 // Loss is what a salvage gives up.
 type Loss struct {
+	// FellBack says that an earlier manifest has replaced the newest.
+	FellBack bool
 	// Truncated says that replay has ended before the log did.
 	Truncated bool
 	// LogBytes is how much of the log is known to lie behind that point. There may have been more.
@@ -70,7 +85,11 @@ func (m *Medium) salvage(ctx context.Context) error {
 	} else if err := m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headRecovered(h, sealed) }); err != nil {
 		return err
 	}
-	return m.loadManifest(ctx, h)
+	err = m.loadManifest(ctx, h)
+	if Damaged(err) && m.opts.Salvage == SalvageManifest {
+		return m.fallBack(ctx, h, err)
+	}
+	return err
 }
 
 // salvageSegment recovers an unsealed segment. If every replica is damaged, it ends where the longest does.
@@ -149,7 +168,7 @@ func (m *Medium) orLost(seg atoll.SegmentID, err error) error {
 // salvageReplay takes the outcome of replaying a segment from a block on. Behind damage the kind gets no
 // more records, so that its state is one that a crash could have left.
 func (m *Medium) salvageReplay(r *replayer, s catalog.Sealed, from atoll.BlockNo, err error) error {
-	if !m.opts.Salvage || err != nil && !Damaged(err) {
+	if m.opts.Salvage == 0 || err != nil && !Damaged(err) {
 		return err
 	}
 	if err != nil || m.loss.Truncated {
@@ -164,7 +183,7 @@ func (m *Medium) salvageReplay(r *replayer, s catalog.Sealed, from atoll.BlockNo
 // salvageRemap takes the error of reading the remap of a segment. Without it, the segment counts as
 // one that no node holds, until its blocks are overwritten.
 func (m *Medium) salvageRemap(o atoll.Ordinal, err error) error {
-	if !m.opts.Salvage || !Damaged(err) {
+	if m.opts.Salvage == 0 || !Damaged(err) {
 		return err
 	}
 	m.mu.Lock()

@@ -65,7 +65,7 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 	case stateOpen:
 		s.Segments++
 		s.Open++
-		s.garbage.Marked += m.deadAtMark(o, sl)
+		s.garbage.Marked += m.deadAtMark(o, sl, usual)
 		s.Live += int64(sl.live.Load()) * atoll.BlockSize
 	case stateLive:
 		s.Segments++
@@ -75,15 +75,15 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 		s.Dead += dead
 		if m.before(&m.mu.man.Mark, lane, o) {
 			s.Reclaimable += dead
-			if sl.hold.Load() == 0 && m.worth(atoll.BlockNo(dead/atoll.BlockSize), sl.length, LeastDead) {
+			if sl.hold.Load() == 0 && m.worth(atoll.BlockNo(dead/atoll.BlockSize), sl.length, usual, LeastDead) {
 				s.garbage.Ready += dead
 				if t != nil && t.defers(o, sl, usual, total) {
 					s.garbage.Deferred += dead
 				}
 			}
 		} else {
-			s.garbage.Marked += m.deadAtMark(o, sl)
-			if lane == catalog.Bulk && m.worth(atoll.BlockNo(dead/atoll.BlockSize), sl.length, LeastDead) {
+			s.garbage.Marked += m.deadAtMark(o, sl, usual)
+			if lane == catalog.Bulk && m.worth(atoll.BlockNo(dead/atoll.BlockSize), sl.length, usual, LeastDead) {
 				s.garbage.Marked += dead
 			}
 			s.Waiting += max(sl.taken(usual), usual/waitingShare).Bytes()
@@ -107,10 +107,10 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 }
 
 // deadAtMark returns the dead bytes before the mark in the segment that the mark is in.
-func (m *Medium) deadAtMark(o atoll.Ordinal, sl *slot) int64 {
+func (m *Medium) deadAtMark(o atoll.Ordinal, sl *slot, usual atoll.BlockNo) int64 {
 	mark := &m.mu.man.Mark
 	dead := mark.Block - min(mark.Block, atoll.BlockNo(sl.live.Load()))
-	if o != mark.Ordinal || !m.worth(dead, max(mark.Block, sl.length), LeastDead) {
+	if o != mark.Ordinal || !m.worth(dead, max(mark.Block, sl.length), usual, LeastDead) {
 		return 0
 	}
 	return dead.Bytes()

@@ -115,6 +115,9 @@ func (v *View) open(ctx context.Context, spec VersionSpec) error {
 				if v.root, err = v.from.root(ctx, want.Number); err == nil {
 					return nil
 				}
+				if Damaged(err) { // The pin keeps the version from being deleted.
+					err = fmt.Errorf("version %d is damaged: %v: %w", want.Number, err, atoll.ErrCorrupt)
+				}
 			}
 		}
 		_ = v.opts.Catalog.Unpin(context.WithoutCancel(ctx), v.opts.Session, v.pin)

@@ -17,7 +17,6 @@ import (
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/gateway/resp"
-	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -284,13 +283,8 @@ func TestSalvageAfterAnyLostSegment(t *testing.T) {
 			}
 		})
 		salvaged := 0
-		for i, id := range media {
-			name := fmt.Sprint("disk", i)
-			_, err := medium.ReadState(t.Context(), r.Media().MediumOptions(), id)
-			if err != nil { // Without its manifest, the volume stays as it is.
-				want(t, errorOf(r.control.SalvageVolume(t.Context(), &atollv1.SalvageVolumeRequest{Name: name})), atoll.ErrCorrupt)
-				want(t, errorOf(r.blocks(name)), atoll.ErrCorrupt)
-			} else if r.salvageAndCompare(name, states, versions) {
+		for i := range media {
+			if r.salvageAndCompare(fmt.Sprint("disk", i), states, versions) {
 				salvaged++
 			}
 		}

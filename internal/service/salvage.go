@@ -61,6 +61,9 @@ func (b *Backend) tryOpen(ctx context.Context, rec catalog.Medium) error {
 }
 
 func describeLoss(loss medium.Loss) (lines []string) {
+	if loss.FellBack {
+		lines = append(lines, "its newest manifest: deleted versions may return, changes of their names and protection may be undone, and clones may be damaged")
+	}
 	if loss.Truncated {
 		line := "the last writes and the versions among them, from the first damage in the log on"
 		if loss.LogBytes > atoll.BlockSize {
@@ -69,7 +72,7 @@ func describeLoss(loss medium.Loss) (lines []string) {
 		lines = append(lines, line)
 	}
 	if loss.DataBytes > 0 {
-		lines = append(lines, fmt.Sprintf("about %s of older data, whose reads fail", atoll.HumanSize(loss.DataBytes)))
+		lines = append(lines, fmt.Sprintf("about %s of older data or of its map; reads that need it fail", atoll.HumanSize(loss.DataBytes)))
 	}
 	return lines
 }

@@ -65,6 +65,12 @@ func (v *Volume) recover(ctx context.Context, size int64) error {
 
 // replay applies one record of the log to the map.
 func (v *Volume) replay(ctx context.Context, r medium.Record) error {
+	end := int64(r.Key+uint64(r.Blocks)) * atoll.BlockSize
+	if r.Kind == kindData && end > v.size.Load() {
+		if err := v.learnSize(ctx, end); err != nil {
+			return err
+		}
+	}
 	pages := uint64(v.size.Load() / atoll.BlockSize)
 	bad := func() error {
 		return fmt.Errorf("record of kind %d, key %d, aux %d at %d:%d is beyond a volume of %d pages: %w", r.Kind, r.Key, r.Aux, r.Seg, r.Block, pages, atoll.ErrCorrupt)

@@ -341,6 +341,9 @@ func (v *Volume) replayEvent(ctx context.Context, r medium.Record) error {
 	if e.Number <= v.hist.event {
 		return nil
 	}
+	if err := v.learnSize(ctx, e.Size); err != nil {
+		return err
+	}
 	var target *rooted
 	if e.Target != 0 {
 		if target, err = v.source(ctx, e.Target); err != nil {

@@ -95,7 +95,8 @@ type reclaimer struct {
 
 	mu struct {
 		sync.Mutex
-		busy []atoll.Ordinal // segments that are being compacted
+		busy    []atoll.Ordinal // segments that are being compacted
+		damaged map[atoll.Ordinal]postponed
 	}
 }
 
@@ -339,7 +340,7 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 	if v.reclaim.short.Load() {
 		dead = medium.LeastDead
 	}
-	victim, ok := v.reclaim.choose(v.store.Victims(8), dead)
+	victim, ok := v.reclaim.choose(v.victims(8), dead)
 	switch {
 	case ok:
 	case hurry:
@@ -353,6 +354,7 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 	defer v.pool.takeCompaction(ctx, s)()
 	moved, err := v.compact(ctx, victim.Ordinal)
 	v.reclaim.delay.freed((victim.Blocks - min(moved, victim.Blocks)).Bytes(), begun)
+	v.reclaim.noteOutcome(victim.Ordinal, err)
 	took := time.Since(begun)
 	switch {
 	case err != nil && ctx.Err() == nil:

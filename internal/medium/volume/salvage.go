@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/segment"
 )
 
 // Salvage checkpoints what replay finds in a medium that was opened with Options.Salvage, so that the next
@@ -38,6 +39,15 @@ func Salvage(ctx context.Context, m *medium.Medium, o Options, skipLog bool) (do
 		return false, nil
 	}
 	return true, v.checkpoint(ctx)
+}
+
+// learnSize resizes a volume that Salvage replays from the beginning of its log. The catalog has only its
+// last size, so the earlier ones follow from its writes and versions.
+func (v *Volume) learnSize(ctx context.Context, size int64) error {
+	if !v.opts.passive || v.durable.Load() != nil || size == v.size.Load() {
+		return nil
+	}
+	return v.replay(ctx, medium.Record{Record: segment.Record{Kind: kindResize, Key: uint64(size)}})
 }
 
 // checkpointOnly is a Store whose replay ends at the first record.

@@ -1722,8 +1722,8 @@ type VolumeServiceClient interface {
 	// RecoverVolume opens a medium whose last writes survive in only one unverified
 	// replica. Durable writes are lost if that replica's disk lost flushed data.
 	RecoverVolume(context.Context, *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)
-	// SalvageVolume permanently gives up the damaged part of a medium's log,
-	// so that the rest opens. It refuses a medium that opens.
+	// SalvageVolume permanently gives up the damaged part of a medium's log, or its newest
+	// manifest, so that the rest opens. It refuses a medium that opens.
 	SalvageVolume(context.Context, *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error)
 	// MoveVolume makes another server a medium's primary. NBD and Redis clients stay
 	// connected and wait briefly.
@@ -2042,8 +2042,8 @@ type VolumeServiceHandler interface {
 	// RecoverVolume opens a medium whose last writes survive in only one unverified
 	// replica. Durable writes are lost if that replica's disk lost flushed data.
 	RecoverVolume(context.Context, *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)
-	// SalvageVolume permanently gives up the damaged part of a medium's log,
-	// so that the rest opens. It refuses a medium that opens.
+	// SalvageVolume permanently gives up the damaged part of a medium's log, or its newest
+	// manifest, so that the rest opens. It refuses a medium that opens.
 	SalvageVolume(context.Context, *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error)
 	// MoveVolume makes another server a medium's primary. NBD and Redis clients stay
 	// connected and wait briefly.
