@@ -21,7 +21,7 @@ var (
 		(*world).storm, (*world).storm, (*world).failover, (*world).failover, (*world).loseDisk, (*world).loseDisk,
 		(*world).replaceDisk, (*world).loseCatalog, (*world).rot, (*world).rotAnywhere, (*world).crashOnFullDisks,
 		(*world).outliveLease, (*world).startEncrypting, (*world).crashOthers, (*world).mountExclusively,
-		(*world).delayMount,
+		(*world).delayMount, (*world).destroySegment,
 	}
 )
 
