@@ -268,12 +268,12 @@ func (m *Medium) checkMoved() (bad []error) {
 	moved := map[atoll.Ordinal]int{}
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		st, _, _ := s.get()
-		r, x := s.remap.Load(), m.table.rare[o]
+		r := s.remap.Load()
 		if r == nil != (st != stateVirtual) {
 			bad = append(bad, fmt.Errorf("segment %d in state %d, with a remap: %t: %w", o, st, r != nil, atoll.ErrCorrupt))
 		}
 		if r != nil {
-			note(x.remap)
+			note(s.remapAt)
 			bad = append(bad, m.checkRemap(o, r, moved)...)
 		}
 	})

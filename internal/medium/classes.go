@@ -174,13 +174,13 @@ func (m *Medium) ClassSummary() (out catalog.ClassSummary) {
 	cools, waits := r.policy.ColdClass != "", false
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	total, usual := m.table.spread(), m.usual()
+	usual := m.usual()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		st, lane, _ := s.get()
 		length := s.length
 		if st == stateOpen {
 			length = written[o]
-		} else if _, movable := m.judge(o, s, usual, total); st != stateLive || !movable && m.before(&m.mu.man.Mark, lane, o) {
+		} else if _, movable := m.judge(o, s, usual); st != stateLive || !movable && m.before(&m.mu.man.Mark, lane, o) {
 			return
 		}
 		off, _ := r.offClass(o, s)
@@ -329,7 +329,7 @@ func (t *thresholds) of(o atoll.Ordinal, s *slot) float64 {
 }
 
 // defers reports whether a segment could be compacted, but is below its threshold. The caller holds Medium.mu.
-func (t *thresholds) defers(o atoll.Ordinal, s *slot, usual atoll.BlockNo, total map[atoll.Ordinal]int32) bool {
-	v, ok := t.r.m.judge(o, s, usual, total)
+func (t *thresholds) defers(o atoll.Ordinal, s *slot, usual atoll.BlockNo) bool {
+	v, ok := t.r.m.judge(o, s, usual)
 	return ok && !t.r.m.worth(v.Blocks-v.Live, v.Blocks, usual, t.of(o, s))
 }

@@ -92,9 +92,8 @@ func (m *Medium) Victims(most int) []Victim {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var list, short []Victim
-	total := m.table.spread()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
-		v, ok := m.judge(o, s, usual, total)
+		v, ok := m.judge(o, s, usual)
 		switch least := t.of(o, s); {
 		case !ok, least > 1:
 		case m.worth(v.Blocks-v.Live, v.Blocks, usual, least):
@@ -135,12 +134,12 @@ func (m *Medium) worth(dead, length, usual atoll.BlockNo, least float64) bool {
 }
 
 // judge returns a segment as a victim, and whether it can be one at all.
-func (m *Medium) judge(o atoll.Ordinal, s *slot, usual atoll.BlockNo, total map[atoll.Ordinal]int32) (Victim, bool) {
+func (m *Medium) judge(o atoll.Ordinal, s *slot, usual atoll.BlockNo) (Victim, bool) {
 	st, lane, _ := s.get()
 	if st != stateLive || !m.before(&m.mu.man.Mark, lane, o) || s.hold.Load() != 0 || s.length == 0 {
 		return Victim{}, false
 	}
-	live := min(m.table.likely(o, s, total), s.length)
+	live := min(s.likely(), s.length)
 	if live == 0 && s.own == 0 && len(m.table.moved[o]) == 0 {
 		return Victim{}, false // the next manifest drops it as it is
 	}

@@ -484,13 +484,13 @@ func (m *Medium) uncoded() (u uncoded) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	all := atoll.BlockNo(0)
-	total, usual := m.table.spread(), m.usual()
+	usual := m.usual()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		st, lane, _ := s.get()
 		if st != stateLive {
 			return
 		}
-		live := min(m.table.likely(o, s, total), s.length)
+		live := min(s.likely(), s.length)
 		all += live
 		switch {
 		case s.code() == r.code || !r.belongsCoded(o, s):
@@ -500,7 +500,7 @@ func (m *Medium) uncoded() (u uncoded) {
 			u.waiting += live
 		default:
 			u.waiting += live
-			if v, ok := m.judge(o, s, usual, total); !ok {
+			if v, ok := m.judge(o, s, usual); !ok {
 			} else if u.full = len(u.list) > 0 && u.sum+live > room; !u.full {
 				u.sum, u.list = u.sum+live, append(u.list, v)
 			}
@@ -521,13 +521,13 @@ func (m *Medium) Miscoded(most int) (list []Victim) {
 	whole, r := m.opts.Nodes.Whole(policy), m.routing()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	total, usual := m.table.spread(), m.usual()
+	usual := m.usual()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		wrong := s.code().Data != 0 && s.code() != r.code || r.mustMove(o, s)
 		if !(wrong && r.hasTarget(o, s)) && !(whole && (narrow(o, s) || m.refused(o))) {
 			return
 		}
-		if v, ok := m.judge(o, s, usual, total); ok && len(list) < most {
+		if v, ok := m.judge(o, s, usual); ok && len(list) < most {
 			list = append(list, v)
 		}
 	})

@@ -74,11 +74,10 @@ func (m *Medium) fallBack(ctx context.Context, h catalog.Head, cause error) erro
 		return err
 	}
 	m.mu.lastNumber += skipVersions
-	spread := m.table.spread()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		_, held := f.held[o]
 		if st, _, _ := s.get(); st == stateLive && !held {
-			m.loss.DataBytes += m.table.likely(o, s, spread).Bytes()
+			m.loss.DataBytes += s.likely().Bytes()
 		}
 	})
 	return nil

@@ -110,11 +110,11 @@ func readRemap(id atoll.MediumID, o atoll.Ordinal, r Ref, read func(Ref) ([]byte
 // loadRemaps reads where the blocks of compacted segments went, some at once.
 func (m *Medium) loadRemaps(ctx context.Context) error {
 	refs := map[atoll.Ordinal]Ref{}
-	for o, r := range m.table.rare {
-		if !r.remap.IsZero() {
-			refs[o] = r.remap
+	m.table.each(func(o atoll.Ordinal, s *slot) {
+		if !s.remapAt.IsZero() {
+			refs[o] = s.remapAt
 		}
-	}
+	})
 	todo := make(chan atoll.Ordinal, len(refs))
 	for o := range refs {
 		todo <- o

@@ -154,9 +154,10 @@ func (m *Medium) draft(ck *checkpoint) (*draft, error) {
 		return nil, err
 	}
 	d.copy = m.movable(d, d.man.RootRef)
+	changesRemaps := m.changesRemaps(d)
 	for i, c := range *m.table.chunks.Load() {
 		if c != nil {
-			m.draftChunk(d, i, c)
+			m.draftChunk(d, i, c, changesRemaps(c))
 		}
 	}
 	return d, nil
@@ -206,18 +207,63 @@ func (d *draft) version(number uint64) *Version {
 	return s.Find(number)
 }
 
-// draftChunk decides which segments of a chunk are dropped and whether it is to
-// be written.
-func (m *Medium) draftChunk(d *draft, i int, c *chunk) {
-	dc := draftChunk{index: i, first: c.firstOrd, ref: c.ref, write: c.dirty}
+// changesRemaps returns a function that reports whether a draft may write a remap of a chunk's segments.
+func (m *Medium) changesRemaps(d *draft) func(*chunk) bool {
+	var leaving []atoll.Ordinal // These segments hold remaps that may have to leave.
+	remapped := map[*chunk]bool{}
+	if d.ck != nil && d.ck.moved != nil {
+		leaving = slices.Clone(d.ck.moved.from)
+		for o := range d.ck.moved.remaps {
+			remapped[m.table.chunkOf(o)] = true
+		}
+		remapped[m.table.chunkOf(d.ck.moved.seg.Ordinal)] = true
+	}
+	for _, c := range *m.table.chunks.Load() {
+		if c != nil && (c.dirty || !c.referenced) {
+			c.each(func(o atoll.Ordinal, s *slot) {
+				if s.remaps > 0 && m.onlyOwnRecords(d, o, s) {
+					leaving = append(leaving, o)
+				}
+			})
+		}
+	}
+	slices.Sort(leaving)
+	return func(c *chunk) bool {
+		for i := 0; i < c.used && len(leaving) > 0; i++ {
+			if _, leaves := slices.BinarySearch(leaving, c.slots[i].remapAt.Ordinal); leaves {
+				return true
+			}
+		}
+		return remapped[c]
+	}
+}
+
+// draftChunk decides whether a chunk is to be written. It looks at the segments only if one may have changed.
+func (m *Medium) draftChunk(d *draft, i int, c *chunk, remaps bool) {
+	dc := draftChunk{index: i, first: c.firstOrd, ref: c.ref, write: c.dirty || m.movable(d, c.ref)}
 	base := m.base()
-	if d.ck.counts() && c.recount.Swap(false) {
+	switch {
+	case d.ck.counts() && c.recount.Swap(false):
 		dc.counts = c.freeze()
 		dc.write = dc.write || !slices.Equal(dc.counts, c.counts())
-	} else {
+		m.draftEntries(d, &dc, c)
+	case dc.write || remaps || !c.referenced:
 		dc.counts = c.counts()
+		m.draftEntries(d, &dc, c)
 	}
-	dc.entries = make([]entry, c.used)
+	switch {
+	case c.used == chunkEntries && c.allGone(base):
+		dc.gone, dc.ref, dc.write = true, Ref{}, false
+	case c.used == 0:
+		dc.write = false
+	}
+	c.dirty = false
+	d.chunks = append(d.chunks, dc)
+}
+
+// draftEntries decides which segments of a chunk are dropped, and which remaps are written.
+func (m *Medium) draftEntries(d *draft, dc *draftChunk, c *chunk) {
+	dc.entries, c.referenced = make([]entry, c.used), true
 	for j := range dc.entries {
 		e, o := &dc.entries[j], c.firstOrd+atoll.Ordinal(j)
 		*e = m.table.entryAt(c, j, dc.counts[j])
@@ -234,18 +280,11 @@ func (m *Medium) draftChunk(d *draft, i int, c *chunk) {
 		case m.draftRemap(d, o, e, &c.slots[j]):
 			dc.write = true
 		}
+		stays := e.State == stateLive || e.State == stateVirtual
+		if stays && dc.counts[j] == 0 && len(m.table.moved[o]) == 0 {
+			c.referenced = false
+		}
 	}
-	if !dc.write && m.movable(d, c.ref) {
-		dc.write = true
-	}
-	switch {
-	case c.used == chunkEntries && c.allGone(base):
-		dc.gone, dc.ref, dc.write = true, Ref{}, false
-	case c.used == 0:
-		dc.write = false
-	}
-	c.dirty = false
-	d.chunks = append(d.chunks, dc)
 }
 
 // encoded reports whether a draft is the first to tell of a coded segment.
@@ -296,7 +335,7 @@ func (m *Medium) movable(d *draft, r Ref) bool {
 		return false
 	}
 	if is, known := d.leave[r.Ordinal]; known {
-		if !d.compacts(r.Ordinal) {
+		if is && !d.compacts(r.Ordinal) {
 			d.left--
 		}
 		return is
@@ -305,14 +344,19 @@ func (m *Medium) movable(d *draft, r Ref) bool {
 	if s == nil || d.left <= 0 {
 		return false
 	}
-	st, lane, _ := s.get()
-	is := st == stateLive && m.before(&d.man.Mark, lane, r.Ordinal) && s.live.Load() == 0 && s.saved == 0 &&
-		s.hold.Load() == 0 && len(m.table.moved[r.Ordinal]) == 0
+	is := m.onlyOwnRecords(d, r.Ordinal, s)
 	d.leave[r.Ordinal] = is
 	if is {
 		d.left--
 	}
 	return is
+}
+
+// onlyOwnRecords reports whether nothing but the manifest's own records can keep a segment.
+func (m *Medium) onlyOwnRecords(d *draft, o atoll.Ordinal, s *slot) bool {
+	st, lane, _ := s.get()
+	unreferenced := s.live.Load() == 0 && s.saved == 0 && len(m.table.moved[o]) == 0
+	return st == stateLive && unreferenced && s.hold.Load() == 0 && m.before(&d.man.Mark, lane, o)
 }
 
 // compacts reports whether a draft empties a segment.
@@ -487,7 +531,7 @@ func (m *Medium) adopt(d *draft, ref Ref, due time.Time) {
 		t.own(dc.ref, +1)
 		c.ref = dc.ref
 		for j, n := range dc.counts {
-			c.slots[j].saved = n
+			t.save(&c.slots[j], n)
 		}
 		if dc.gone {
 			t.install(dc.index, nil)
@@ -521,8 +565,7 @@ func (m *Medium) adoptRemaps(d *draft, due time.Time) {
 // adoptDrop marks a segment as dropped.
 func (m *Medium) adoptDrop(o atoll.Ordinal, due time.Time) {
 	s := m.table.at(o)
-	removed := m.table.rare[o] != nil && m.table.rare[o].removed
-	if removed {
+	if s.removed {
 		s.setState(stateGone)
 	} else {
 		s.setState(stateDropped)

@@ -135,6 +135,11 @@ type Medium struct {
 	cut       []atoll.Ordinal // These segments were sealed where their damage begins.
 	assessing bool            // Nothing is sealed or stored.
 
+	recent struct {
+		sync.Mutex // It is taken before mu, and held while the table is counted.
+		stats      Stats
+	}
+
 	mu struct {
 		sync.Mutex // guards the table too; memory work only
 		man        *manifest

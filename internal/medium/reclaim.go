@@ -266,8 +266,8 @@ func (m *Medium) remove(ctx context.Context, o atoll.Ordinal) bool {
 	m.table.chunkOf(o).dirty = true
 	if st, _, _ := s.get(); st == stateDropped {
 		s.setState(stateGone)
-	} else if r := m.table.rare[o]; r != nil {
-		r.removed = true // the remap stays
+	} else if st == stateVirtual {
+		s.removed = true // the remap stays
 	}
 	return true
 }
@@ -394,13 +394,12 @@ func (m *Medium) fate(seg atoll.SegmentID, head catalog.Head) fate {
 		return fateUnknown
 	}
 	st, _, copyset := s.get()
-	r := m.table.rare[seg.Ordinal]
 	switch {
 	case st == stateGone && copyset == 0: // It was abandoned in a range.
 		return fateDropped
 	case st == stateNone, copyset != seg.Copyset:
 		return fateUnknown
-	case st == stateGone, st == stateVirtual && r != nil && r.removed:
+	case st == stateGone, st == stateVirtual && s.removed:
 		return fateDropped
 	case st == stateDropped && s.length == 0 && unsealedAt(head, seg) < 0 && !slices.Contains(head.Dropped, seg):
 		return fateDropped // never used; the manifest that took it from the head may have had no answer

@@ -56,6 +56,13 @@ type remap struct {
 	rank    []uint32 // how many moved before each word
 	runs    []run
 	starts  []uint32 // how many moved before each run
+	targets []target // They are in the order of their ordinals.
+}
+
+// target is a segment that holds some of a remap's blocks.
+type target struct {
+	ordinal atoll.Ordinal
+	blocks  int32
 }
 
 // newRemap makes a remap of moves, which it sorts. They must not overlap.
@@ -92,6 +99,12 @@ func (r *remap) index() (moved, room uint64) {
 	for i := range r.runs {
 		r.starts[i] = uint32(room)
 		room += uint64(r.runs[i].Blocks)
+		o := r.runs[i].Ordinal
+		at, found := slices.BinarySearchFunc(r.targets, o, func(t target, o atoll.Ordinal) int { return cmp.Compare(t.ordinal, o) })
+		if !found {
+			r.targets = slices.Insert(r.targets, at, target{ordinal: o})
+		}
+		r.targets[at].blocks += int32(r.runs[i].Blocks)
 	}
 	return moved, room
 }

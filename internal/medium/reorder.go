@@ -36,9 +36,9 @@ func (m *Medium) Movable() map[atoll.Ordinal]Victim {
 	usual := m.usual()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	all, total := map[atoll.Ordinal]Victim{}, m.table.spread()
+	all := map[atoll.Ordinal]Victim{}
 	m.table.each(func(o atoll.Ordinal, s *slot) {
-		if v, ok := m.judge(o, s, usual, total); ok {
+		if v, ok := m.judge(o, s, usual); ok {
 			all[o] = v
 		}
 	})
@@ -63,11 +63,11 @@ func (m *Medium) Seeks(ctx context.Context, locs []atoll.Location) (targets []at
 func (m *Medium) RemapBytes() (sum int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for o := range m.table.rare {
-		if s := m.table.at(o); s != nil && s.remap.Load() != nil {
-			sum += int64(len(s.remap.Load().runs)) * (remapRunSize + 4)
+	m.table.each(func(_ atoll.Ordinal, s *slot) {
+		if r := s.remap.Load(); r != nil {
+			sum += int64(len(r.runs)) * (remapRunSize + 4)
 		}
-	}
+	})
 	return sum
 }
 

@@ -136,7 +136,7 @@ func (m *Medium) Filled() (sum int64) {
 	defer m.mu.Unlock()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		switch st, lane, _ := s.get(); {
-		case st == stateGone, st == stateVirtual && m.table.removed(o):
+		case st == stateGone, st == stateVirtual && s.removed:
 		case st != stateOpen || o < tails[lane].Ordinal:
 			sum += s.taken(usual).Bytes()
 		case o == tails[lane].Ordinal:
@@ -158,7 +158,7 @@ func (m *Medium) coming() (sum int64) {
 		if s == nil || d.failed || now.Sub(d.due) >= m.opts.Grace {
 			continue
 		}
-		if st, _, _ := s.get(); st == stateDropped || st == stateVirtual && !m.table.removed(d.ordinal) {
+		if st, _, _ := s.get(); st == stateDropped || st == stateVirtual && !s.removed {
 			sum += s.taken(usual).Bytes()
 		}
 	}

@@ -32,9 +32,10 @@ type Stats struct {
 	Listed      int   // segments in the head, waiting for a manifest
 
 	garbage Garbage
+	chunks  int // So many chunks of the table were counted.
 }
 
-// Stats counts. Its cost is proportional to the number of segments.
+// Stats counts. Its cost is proportional to the number of segments, so it lets others have the lock between chunks.
 func (m *Medium) Stats() Stats {
 	h := m.own.head()
 	var t *thresholds
@@ -43,22 +44,31 @@ func (m *Medium) Stats() Stats {
 		*t = m.thresholds()
 	}
 	m.mu.Lock()
-	defer m.mu.Unlock()
 	s := Stats{
 		Epoch: m.epoch, Log: (m.appended.Load() - m.mu.man.Mark.count) * atoll.BlockSize, Listed: len(h.Sealed) + len(h.Dropped),
 		Versions: len(m.mu.man.Versions), Moved: m.copied.Load(), Written: m.filled.Load(),
 	}
+	m.mu.Unlock()
 	usual := m.usual()
-	total := m.table.spread()
-	m.table.each(func(o atoll.Ordinal, sl *slot) { m.addStats(&s, o, sl, usual, total, t) })
+	for _, c := range *m.table.chunks.Load() {
+		if c != nil {
+			m.mu.Lock()
+			c.each(func(o atoll.Ordinal, sl *slot) { m.addStats(&s, o, sl, usual, t) })
+			m.mu.Unlock()
+			s.chunks++
+		}
+	}
 	s.garbage.reclaimable, s.garbage.waiting = s.Reclaimable, s.Waiting
 	return s
 }
 
-func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.BlockNo, total map[atoll.Ordinal]int32, t *thresholds) {
+// LiveBytes is Stats' Live, at no cost.
+func (m *Medium) LiveBytes() int64 { return m.table.live.Load() * atoll.BlockSize }
+
+func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.BlockNo, t *thresholds) {
 	st, lane, _ := sl.get()
-	m.addRaw(s, o, sl, st)
-	if r := m.table.rare[o]; st != stateGone && (st != stateVirtual || r == nil || !r.removed) {
+	if st != stateGone && (st != stateVirtual || !sl.removed) {
+		m.addRaw(s, o, sl, st)
 		s.Taken += sl.taken(usual).Bytes()
 	}
 	switch st {
@@ -71,13 +81,13 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 		s.Segments++
 		s.Live += int64(sl.live.Load()) * atoll.BlockSize
 		s.Stored += sl.length.Bytes()
-		dead := (sl.length - min(sl.length, m.table.likely(o, sl, total))).Bytes()
+		dead := (sl.length - min(sl.length, sl.likely())).Bytes()
 		s.Dead += dead
 		if m.before(&m.mu.man.Mark, lane, o) {
 			s.Reclaimable += dead
 			if sl.hold.Load() == 0 && m.worth(atoll.BlockNo(dead/atoll.BlockSize), sl.length, usual, LeastDead) {
 				s.garbage.Ready += dead
-				if t != nil && t.defers(o, sl, usual, total) {
+				if t != nil && t.defers(o, sl, usual) {
 					s.garbage.Deferred += dead
 				}
 			}
@@ -91,14 +101,17 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 	case stateVirtual:
 		s.Virtual++
 		s.Live += int64(sl.live.Load()) * atoll.BlockSize
-		if r := m.table.rare[o]; r == nil || !r.removed {
+		if !sl.removed {
 			s.Stored, s.Dead, s.Reclaimable = s.Stored+sl.length.Bytes(), s.Dead+sl.length.Bytes(), s.Reclaimable+sl.taken(usual).Bytes()
 		}
 	case stateDropped:
 		s.Dropped++
 		s.Stored, s.Dead, s.Reclaimable = s.Stored+sl.length.Bytes(), s.Dead+sl.length.Bytes(), s.Reclaimable+sl.taken(usual).Bytes()
 	}
-	if r := m.table.rare[o]; r != nil && (st == stateLive || st == stateOpen) {
+	if st != stateLive && st != stateOpen {
+		return
+	}
+	if r := m.table.rare[o]; r != nil {
 		s.Unverified += len(r.unverified)
 		if len(r.unverified) > 0 {
 			s.Degraded++
@@ -118,8 +131,7 @@ func (m *Medium) deadAtMark(o atoll.Ordinal, sl *slot, usual atoll.BlockNo) int6
 
 // addRaw counts what a sealed segment takes on all nodes together.
 func (m *Medium) addRaw(s *Stats, o atoll.Ordinal, sl *slot, st state) {
-	r := m.table.rare[o]
-	if st == stateNone || st == stateOpen || st == stateGone || st == stateVirtual && r != nil && r.removed {
+	if st == stateOpen {
 		return
 	}
 	if shape := sl.shape(); shape.IsCoded() {
@@ -143,7 +155,7 @@ func (m *Medium) observe() {
 	}
 	var now shown
 	if !m.closed.Load() {
-		s := m.Stats()
+		s := m.recentStats()
 		now = shown{s.Live, s.Dead, int64(s.Versions)}
 	}
 	m.mu.Lock()
@@ -198,9 +210,27 @@ func (m *Medium) Garbage() Garbage {
 	if g := m.garbage.Load(); g != nil && g.adopted == adopted && now-g.counted <= reclaimEvery {
 		return *g
 	}
-	g := m.Stats().garbage
-	g.Ready, g.Cooling = g.Ready+m.coming(), m.cooling()
-	g.counted, g.adopted = now, adopted
+	g := m.recentStats().garbage
+	g.Ready += m.coming()
+	g.counted, g.adopted = time.Since(m.born), adopted
 	m.garbage.Store(&g)
 	return g
+}
+
+// chunksPerCount is how many chunks of the table may be counted in each reclaimEvery.
+const chunksPerCount = 32
+
+// recentStats is Stats as of the manifest in force. It counts a larger table less often, so that the time
+// that writers spend here does not grow with the medium.
+func (m *Medium) recentStats() Stats {
+	m.recent.Lock()
+	defer m.recent.Unlock()
+	s, adopted := &m.recent.stats, m.adopted.Load()
+	maxAge := reclaimEvery * time.Duration(s.chunks/chunksPerCount)
+	if s.garbage.adopted != adopted || time.Since(m.born)-s.garbage.counted >= maxAge {
+		*s = m.Stats()
+		s.garbage.Cooling = m.cooling()
+		s.garbage.counted, s.garbage.adopted = time.Since(m.born), adopted
+	}
+	return *s
 }

@@ -20,6 +20,8 @@ type table struct {
 	moved map[atoll.Ordinal]map[atoll.Ordinal]int32
 	// onlyIndex has the segments in which Encode has found nothing for a cold class. It is not stored.
 	onlyIndex map[atoll.Ordinal]bool
+	// live is the sum of all slots' live counts.
+	live atomic.Int64
 }
 
 // chunk is a run of chunkEntries slots.
@@ -30,6 +32,8 @@ type chunk struct {
 	ref      Ref         // where the last manifest has it
 	used     int         // slots in use
 	firstOrd atoll.Ordinal
+	// referenced says that the last draft found blocks in use in every segment, so that none can be dropped.
+	referenced bool
 }
 
 // slot is one segment.
@@ -43,19 +47,22 @@ type slot struct {
 	own    int32         // records of the manifest in force that lie here
 	remap  atomic.Pointer[remap]
 	salt   atomic.Uint64 // crypt.Salt; set before the state, and never taken away
+
+	remapAt Ref   // The remap is stored here.
+	remaps  int32 // So many of the own records are remaps.
+	movedIn int32 // About so many of the blocks that were moved here are in use, by the saved counts.
+	removed bool  // The segment is compacted, and no node holds it any more.
 }
 
 // rare is what few segments have.
 type rare struct {
-	remap      Ref
 	unverified []atoll.NodeID
-	removed    bool // compacted, and no node holds it any more
 	refused    bool // An unverified replica cannot be completed under this epoch. This is not stored.
 }
 
 // plain reports whether nothing rare is known.
 func (r *rare) plain() bool {
-	return r.remap.IsZero() && len(r.unverified) == 0 && !r.removed
+	return len(r.unverified) == 0
 }
 
 func packInfo(s state, l catalog.Lane, code catalog.Code, c atoll.CopysetID) uint64 {
@@ -159,11 +166,11 @@ func (t *table) set(o atoll.Ordinal, e entry) {
 	if e.Salt != 0 {
 		s.salt.Store(uint64(e.Salt))
 	}
-	r := &rare{remap: e.Remap, unverified: slices.Clone(e.Unverified), removed: e.Removed}
-	if r.plain() {
+	s.remapAt, s.removed = e.Remap, e.Removed
+	if len(e.Unverified) == 0 {
 		delete(t.rare, o)
 	} else {
-		t.rare[o] = r
+		t.rare[o] = &rare{unverified: slices.Clone(e.Unverified)}
 	}
 	s.info.Store(packInfo(e.State, e.Lane, e.Code, e.Copyset))
 	c.used = max(c.used, int((o-1)%chunkEntries)+1)
@@ -176,6 +183,7 @@ func (t *table) count(o atoll.Ordinal, delta int) {
 	atoll.Assert(c != nil, "live count of unknown segment %d", o)
 	n := c.slots[(o-1)%chunkEntries].live.Add(int32(delta))
 	atoll.Assert(n >= 0, "live count of segment %d is %d", o, n)
+	t.live.Add(int64(delta))
 	c.recount.Store(true)
 }
 
@@ -184,8 +192,9 @@ func (t *table) entryAt(c *chunk, i int, live int32) entry {
 	s := &c.slots[i]
 	st, lane, copyset := s.get()
 	e := entry{State: st, Lane: lane, Code: s.code(), Copyset: copyset, Length: s.length, Size: s.size, Live: live, Salt: s.getSalt()}
+	e.Remap, e.Removed = s.remapAt, s.removed
 	if r := t.rare[c.firstOrd+atoll.Ordinal(i)]; r != nil {
-		e.Remap, e.Unverified, e.Removed = r.remap, r.unverified, r.removed
+		e.Unverified = r.unverified
 	}
 	return e
 }
@@ -219,6 +228,7 @@ func (t *table) load(i int, ref Ref, entries []entry) {
 		t.set(c.firstOrd+atoll.Ordinal(j), e)
 		c.slots[j].live.Store(e.Live)
 		c.slots[j].saved = e.Live
+		t.live.Add(int64(e.Live))
 	}
 	c.dirty = false
 }
@@ -240,13 +250,16 @@ func (c *chunk) allGone(base atoll.Ordinal) bool {
 // each calls fn for every known segment in order.
 func (t *table) each(fn func(o atoll.Ordinal, s *slot)) {
 	for _, c := range *t.chunks.Load() {
-		if c == nil {
-			continue
+		if c != nil {
+			c.each(fn)
 		}
-		for i := range c.used {
-			if st, _, _ := c.slots[i].get(); st != stateNone {
-				fn(c.firstOrd+atoll.Ordinal(i), &c.slots[i])
-			}
+	}
+}
+
+func (c *chunk) each(fn func(o atoll.Ordinal, s *slot)) {
+	for i := range c.used {
+		if st, _, _ := c.slots[i].get(); st != stateNone {
+			fn(c.firstOrd+atoll.Ordinal(i), &c.slots[i])
 		}
 	}
 }
@@ -268,42 +281,70 @@ func (t *table) ownVersions(man *manifest, delta int32) {
 	}
 }
 
-// removed reports whether no node holds a compacted segment any more.
-func (t *table) removed(o atoll.Ordinal) bool { return t.rare[o] != nil && t.rare[o].removed }
-
 // setRemap gives a segment its remap, which lies at ref; nil takes it away.
 func (t *table) setRemap(o atoll.Ordinal, ref Ref, r *remap) {
-	s, x := t.at(o), t.rare[o]
-	if x == nil {
-		x = &rare{}
-	}
+	s := t.at(o)
 	if old := s.remap.Load(); old != nil {
-		for p := range old.into() {
-			delete(t.moved[p], o)
-			if len(t.moved[p]) == 0 {
-				delete(t.moved, p)
+		for _, p := range old.targets {
+			delete(t.moved[p.ordinal], o)
+			if len(t.moved[p.ordinal]) == 0 {
+				delete(t.moved, p.ordinal)
+			}
+			if c := t.chunkOf(p.ordinal); c != nil {
+				c.referenced = false
 			}
 		}
-		t.own(x.remap, -1)
-	}
-	if r != nil {
-		for p, n := range r.into() {
-			if t.moved[p] == nil {
-				t.moved[p] = map[atoll.Ordinal]int32{}
-			}
-			t.moved[p][o] = n
-		}
-		t.own(ref, +1)
+		t.countRemap(s, -1)
 	}
 	s.remap.Store(r)
-	x.remap = ref
+	s.remapAt = ref
 	if r == nil {
-		x.removed = false
+		s.removed = false
+		return
 	}
-	if x.plain() {
-		delete(t.rare, o)
-	} else {
-		t.rare[o] = x
+	for _, p := range r.targets {
+		if t.moved[p.ordinal] == nil {
+			t.moved[p.ordinal] = map[atoll.Ordinal]int32{}
+		}
+		t.moved[p.ordinal][o] = p.blocks
+	}
+	t.countRemap(s, +1)
+}
+
+// countRemap adds a slot's remap to the counts of the segments that hold it and its blocks, or subtracts it.
+func (t *table) countRemap(s *slot, sign int32) {
+	t.own(s.remapAt, sign)
+	if at := t.at(s.remapAt.Ordinal); at != nil {
+		at.remaps += sign
+	}
+	t.countMoved(s, sign)
+}
+
+// countMoved adds the saved count of a compacted segment to those that hold its blocks, or subtracts it.
+// It assumes that as large a part of the moved blocks has died in each.
+func (t *table) countMoved(s *slot, sign int32) {
+	r := s.remap.Load()
+	if r == nil {
+		return
+	}
+	total := int64(0)
+	for _, p := range r.targets {
+		total += int64(p.blocks)
+	}
+	for _, p := range r.targets {
+		if to := t.at(p.ordinal); to != nil {
+			share := (int64(s.saved)*int64(p.blocks) + total - 1) / max(total, 1)
+			to.movedIn += sign * min(p.blocks, int32(share))
+		}
+	}
+}
+
+// save sets the count that the manifest in force has of a segment.
+func (t *table) save(s *slot, count int32) {
+	if s.saved != count {
+		t.countMoved(s, -1)
+		s.saved = count
+		t.countMoved(s, +1)
 	}
 }
 
@@ -329,27 +370,10 @@ func room(length, size atoll.BlockNo) atoll.BlockNo {
 	return length
 }
 
-// spread returns how many blocks of each compacted segment were moved, wherever
-// they are.
-func (t *table) spread() map[atoll.Ordinal]int32 {
-	total := map[atoll.Ordinal]int32{}
-	for _, from := range t.moved {
-		for q, n := range from {
-			total[q] += n
-		}
+// likely returns about how many blocks of a segment's bytes are in use.
+func (s *slot) likely() atoll.BlockNo {
+	if st, _, _ := s.get(); st == stateVirtual {
+		return atoll.BlockNo(s.movedIn)
 	}
-	return total
-}
-
-// likely returns how many blocks of a segment's bytes are in use, if of those
-// that were moved as large a part died here as elsewhere.
-func (t *table) likely(o atoll.Ordinal, s *slot, total map[atoll.Ordinal]int32) (n atoll.BlockNo) {
-	if st, _, _ := s.get(); st != stateVirtual {
-		n = atoll.BlockNo(max(s.live.Load(), s.saved))
-	}
-	for from, moved := range t.moved[o] {
-		live := int64(max(t.at(from).live.Load(), t.at(from).saved))
-		n += atoll.BlockNo(min(int64(moved), (live*int64(moved)+int64(total[from])-1)/int64(max(total[from], 1))))
-	}
-	return n
+	return atoll.BlockNo(s.movedIn + max(s.live.Load(), s.saved))
 }

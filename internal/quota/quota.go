@@ -76,7 +76,7 @@ func (s *Service) NewAccount(o *mediaset.Handle) mediaset.Quota {
 	rec := o.Medium().Info()
 	a := &Account{
 		service: s, handle: o, throttle: qos.New(),
-		takes: func() (int64, int64) { return o.Medium().Stats().Live, o.Volume().Stats().LogBytes },
+		takes: func() (int64, int64) { return o.Medium().LiveBytes(), o.Volume().Stats().LogBytes },
 		sum:   o.Volume().Checkpoint, turn: make(chan struct{}, 1), told: -1,
 		name: rec.Name, own: settings.Of(rec).Quota,
 	}

@@ -61,7 +61,7 @@ func (a *Account) Closed(ctx context.Context, failure error) {
 	case <-ctx.Done():
 		return
 	}
-	live := o.Medium().Stats().Live
+	live := o.Medium().LiveBytes()
 	if !a.versions.update(o, live, 0) {
 		return
 	}

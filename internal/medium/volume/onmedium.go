@@ -59,6 +59,3 @@ func (s onMedium) AppendMark(ctx context.Context, e Entry) (medium.Mark, error) 
 	}
 	return s.Medium.AppendMark(ctx, se)
 }
-
-// LiveBytes returns the bytes that the medium counts as referenced.
-func (s onMedium) LiveBytes() int64 { return s.Medium.Stats().Live }
