@@ -27,8 +27,8 @@
 //	H4  A copy counts when it was read back, by this process, since it started.
 //	H5  A copy is evicted only from a node that the catalog does not list as a
 //	    member, after a grace, when every member was just seen to hold the
-//	    segment, sealed at one length, when its head lists it as dropped, or when it is
-//	    empty and has no head. Others are kept: owners delete those that they
+//	    segment, sealed at one length, or when its head lists it as dropped. Members
+//	    too evict one that is empty and has no head. Others are kept: owners delete those that they
 //	    dropped (medium M6), and the rest is reported.
 //	H6  Nothing is copied before every process must have seen the move, or lost
 //	    its lease: who deletes a segment fences it on the new node, too

@@ -41,7 +41,7 @@ func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, sinc
 	next := map[atoll.SegmentID]time.Time{}
 	ripe := map[atoll.CopysetID][]wire.SegmentInfo{}
 	for _, c := range list {
-		if !isStray(st, id, c.Seg) {
+		if !isStray(st, id, c.Seg) && !isEmpty(c) {
 			continue
 		}
 		set := st.CopysetOf(c.Seg)
@@ -59,6 +59,9 @@ func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, sinc
 	return next
 }
 
+// isEmpty reports whether nothing was written to a replica. A disk that hung may have created it after its medium's deletion.
+func isEmpty(c wire.SegmentInfo) bool { return c.Length == 0 && !c.Damaged }
+
 // isStray reports whether the catalog knows a segment's copyset, and a node neither as a
 // member nor as one on its way in.
 func isStray(st *catalog.State, id atoll.NodeID, seg atoll.SegmentID) bool {
@@ -71,7 +74,10 @@ func isStray(st *catalog.State, id atoll.NodeID, seg atoll.SegmentID) bool {
 // that their head lists as dropped, or that are empty and have no head (H5).
 func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *catalog.State, ripe map[atoll.CopysetID][]wire.SegmentInfo) {
 	sets, ask := map[atoll.CopysetID]bool{}, []atoll.NodeID{}
-	for set := range ripe {
+	for set, copies := range ripe {
+		if !slices.ContainsFunc(copies, func(c wire.SegmentInfo) bool { return isStray(st, id, c.Seg) }) {
+			continue
+		}
 		sets[st.Copysets[set].Root()] = true
 		for _, n := range st.Copysets[set].Nodes {
 			if !slices.Contains(ask, n) {
@@ -88,15 +94,15 @@ func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *cata
 			spare := evictable(st.Copysets[set], c.Seg, answers)
 			if !spare { // new members never get a dropped segment (H2), and a closed medium does not remove it
 				head := h.head(ctx, heads, c.Seg.Medium)
-				empty := c.Length == 0 && !c.Damaged // A node that hung may have created it after its medium's deletion.
-				dropped := head != nil && head.HasDropped(c.Seg)
-				spare = dropped || head == nil && empty
+				spare = head != nil && head.HasDropped(c.Seg)
 			}
+			orphan := isEmpty(c) && h.head(ctx, heads, c.Seg.Medium) == nil
 			now := h.opts.Catalog.State()
 			if ctx.Err() != nil {
 				return
 			}
-			if now.CopysetOf(c.Seg).Version != st.Copysets[set].Version || !isStray(now, id, c.Seg) || !spare {
+			spare = spare && isStray(now, id, c.Seg) && now.CopysetOf(c.Seg).Version == st.Copysets[set].Version
+			if !spare && (!orphan || now.Restored != nil) {
 				kept++
 				continue
 			}

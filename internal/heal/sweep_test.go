@@ -50,3 +50,29 @@ func TestDroppedStrayIsEvicted(t *testing.T) {
 		}
 	})
 }
+
+// A disk that hangs can complete a creation after the medium has been deleted.
+func TestMemberEvictsEmptyOrphan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := mediumtest.NewCluster(t, 3)
+		defer c.Close()
+		o, ctx := c.Owner("a"), t.Context()
+		set, err := o.Catalog.EnsureCopyset(ctx, []atoll.NodeID{1, 2, 3})
+		if err != nil {
+			t.Fatal(err)
+		}
+		needed := atoll.SegmentID{Medium: o.Create("live", 64).ID, Ordinal: 1, Copyset: set.ID}
+		orphan := atoll.SegmentID{Medium: needed.Medium + 1, Ordinal: 1, Copyset: set.ID}
+		for _, seg := range []atoll.SegmentID{needed, orphan} {
+			if err := c.Node(1).Create(ctx, seg, 1, 64); err != nil {
+				t.Fatal(err)
+			}
+		}
+		h := Open(Options{Catalog: o.Catalog, Nodes: o.Nodes, Local: func() map[atoll.NodeID]Node { return map[atoll.NodeID]Node{1: c.Node(1)} }})
+		defer h.Close()
+		time.Sleep(15 * time.Minute)
+		if list, err := o.Nodes.ListNode(ctx, 1, nil); err != nil || len(list) != 1 || list[0].Seg != needed {
+			t.Fatalf("the node holds %v, %v; want only %v", list, err, needed)
+		}
+	})
+}
