@@ -3,6 +3,7 @@ package stream
 import (
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -34,6 +35,41 @@ func TestCutOffServerKeepsReplicasApart(t *testing.T) {
 			if err != nil || (set.Nodes[2] > 3) != apart {
 				t.Errorf("with the other hosts %s: %v, %v", others, set.Nodes, err)
 			}
+		}
+	})
+}
+
+// The successor of a server that is cut off does not wait for that server's nodes once more.
+func TestNodeOfCutOffServerIsExpendable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		c.view.self = func() atoll.UUID { return atoll.UUID{1} }
+		w := c.writer(func(*WriterOptions) {})
+		defer mustClose(t, w)
+		setLinks := func(unreachable map[atoll.NodeID][]string) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.change(func(st *catalog.State) {
+				st.Processes = map[atoll.UUID]catalog.Process{}
+				for id, n := range st.Nodes {
+					n.Process, n.Addr = atoll.UUID{byte(id)}, id.String()
+					st.Nodes[id] = n
+					st.Processes[n.Process] = catalog.Process{ID: n.Process, Wire: n.Addr, Roles: []string{"gateway"}, Probes: true, Unreachable: unreachable[id]}
+				}
+			})
+		}
+		c.view.progressOf(3).completed(c.view.now())
+		setLinks(map[atoll.NodeID][]string{1: {"3"}, 2: {"3"}, 3: {"1", "2"}})
+		if (writerView{w}).expendable(3, true) {
+			t.Error("a node is given up before the replica timeout")
+		}
+		time.Sleep(DefaultReplicaTimeout)
+		if !(writerView{w}).expendable(3, true) {
+			t.Error("a writer would wait for a node that nobody has reached for the replica timeout")
+		}
+		setLinks(nil)
+		if (writerView{w}).expendable(3, true) {
+			t.Error("an idle node is given up")
 		}
 	})
 }

@@ -132,6 +132,12 @@ func (n *Nodes) givesWayFor(rec catalog.Node) bool {
 	return !n.reaches(rec) && n.State().Links().Outranked(n.self())
 }
 
+// cutOff reports whether a node's server has lost its links to this one and to most others, and the node has completed
+// no append for the replica timeout. A successor to that server has waited as long already, for the takeover.
+func (n *Nodes) cutOff(rec catalog.Node) bool {
+	return !n.reaches(rec) && n.silence(rec.ID) >= n.replicaTimeout() && n.State().Links().CutOff(rec.Process)
+}
+
 // reaches reports whether this server's probes reach a node. Without probes they do.
 func (n *Nodes) reaches(rec catalog.Node) bool {
 	if n.self == nil {

@@ -86,7 +86,8 @@ func (v writerView) expendable(id atoll.NodeID, appends bool) bool {
 	st := n.State()
 	rec := st.Nodes[id]
 	stalls := n.stalled(rec) || appends && n.stallsAppends(rec)
-	if !stalls && !n.down(rec) && !n.givesWayFor(rec) {
+	unreachable := n.givesWayFor(rec) || n.cutOff(rec)
+	if !stalls && !n.down(rec) && !unreachable {
 		return false
 	}
 	others := n.health(st, []atoll.NodeID{id}, Reclaim)
