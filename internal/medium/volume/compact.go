@@ -35,6 +35,7 @@ func (p *placed) at(loc atoll.Location) bool { return loc>>16 == p.loc>>16 }
 // contents is what lies in a segment, by kind.
 type contents struct {
 	data, leaves, nodes []placed
+	births              births
 }
 
 // compact moves what is live in segments elsewhere, and returns how many blocks
@@ -155,6 +156,7 @@ func (v *Volume) contents(ctx context.Context, o atoll.Ordinal) (*contents, erro
 	slices.SortFunc(c.data, byKey)
 	slices.SortFunc(c.leaves, byKey)
 	slices.SortFunc(c.nodes, byKey)
+	c.births = birthsOf(c)
 	return c, err
 }
 
@@ -176,9 +178,7 @@ func (v *Volume) markVersion(ctx context.Context, c *contents, after horizon, p 
 	until := horizon{p.At, p.Epoch}
 	data := func(x *placed) bool { return !after.data(x.loc) && until.data(x.loc) }
 	page := func(x *placed) bool { return !after.page(x.birth()) && until.page(x.birth()) }
-	if !slices.ContainsFunc(c.data, func(x placed) bool { return data(&x) }) &&
-		!slices.ContainsFunc(c.leaves, func(x placed) bool { return page(&x) }) &&
-		!slices.ContainsFunc(c.nodes, func(x placed) bool { return page(&x) }) {
+	if !c.births.between(after, until) {
 		return nil
 	}
 	r, err := v.source(ctx, p.Number)
