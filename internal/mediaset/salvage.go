@@ -92,6 +92,7 @@ func (v *Set) salvage(ctx context.Context, opts medium.Options, rec catalog.Medi
 		err = v.withMedium(ctx, opts, rec, func(m *medium.Medium) (err error) {
 			done, err = volume.Salvage(ctx, m, v.VolumeOptions(rec.ID), skipLog)
 			now := m.Loss()
+			loss.Clones = max(loss.Clones, now.Clones)
 			loss.FellBack, loss.Truncated = loss.FellBack || now.FellBack, now.Truncated
 			loss.LogBytes, loss.DataBytes = now.LogBytes, max(loss.DataBytes, now.DataBytes)
 			if medium.Damaged(err) && !skipLog { // The log changes a part of the map that is lost.

@@ -34,6 +34,7 @@ const (
 // fallback is a search for an earlier manifest.
 type fallback struct {
 	m       *Medium
+	pins    []catalog.Pin
 	held    map[atoll.Ordinal]stream.Copy // This is the best replica of each segment.
 	listed  map[atoll.Ordinal]catalog.Sealed
 	surveys map[atoll.Ordinal]*survey
@@ -42,8 +43,9 @@ type fallback struct {
 // candidate is a manifest to fall back to. Without one, it stands for the beginning of the log.
 type candidate struct {
 	*known
-	head  catalog.Head // The head lists the segments that came later.
-	reach uint64       // Replay gets to this sequence number.
+	head  catalog.Head    // The head lists the segments that came later.
+	reach uint64          // Replay gets to this sequence number.
+	cut   []atoll.Ordinal // Writes may be missing behind these segments.
 }
 
 // survey is what the batch headers of a segment say, as far as they can be read.
@@ -62,6 +64,9 @@ func (m *Medium) fallBack(ctx context.Context, h catalog.Head, cause error) erro
 		return fmt.Errorf("search all nodes for an earlier manifest: %v: %w", err, atoll.ErrUnavailable)
 	}
 	f := newFallback(m, h, copies)
+	if f.pins, err = m.opts.Catalog.Pins(ctx, m.id); err != nil {
+		return err
+	}
 	c, err := f.choose(ctx, h)
 	if err != nil {
 		return err
@@ -69,7 +74,8 @@ func (m *Medium) fallBack(ctx context.Context, h catalog.Head, cause error) erro
 	if c == nil {
 		return fmt.Errorf("no earlier manifest is left, nor the beginning of the log: %w", cause)
 	}
-	m.table, m.mu.doomed, m.mu.ref, m.loss = newTable(), nil, Ref{}, Loss{FellBack: true}
+	m.table, m.mu.doomed, m.mu.ref = newTable(), nil, Ref{}
+	m.loss, m.cut = Loss{FellBack: true, Clones: f.lostClones(c)}, append(m.cut, c.cut...)
 	if err := m.loadManifest(ctx, c.head); err != nil {
 		return err
 	}
@@ -121,11 +127,26 @@ func (f *fallback) choose(ctx context.Context, h catalog.Head) (*candidate, erro
 			continue // The medium would be empty.
 		}
 		newest = cmp.Or(newest, c)
-		if c.reach >= newest.reach && !f.lacksData(c) {
+		keepsAsMuch := c.reach >= newest.reach && f.lostClones(c) <= f.lostClones(newest)
+		if keepsAsMuch && !f.lacksData(c) {
 			return c, nil
 		}
 	}
 	return newest, nil
+}
+
+// lostClones counts the clones whose versions a candidate does not list.
+func (f *fallback) lostClones(c *candidate) (n int) {
+	var st State
+	if c.known != nil {
+		st = c.man.state()
+	}
+	for _, pin := range f.pins {
+		if pin.Clone != 0 && st.Find(pin.Version) == nil {
+			n++
+		}
+	}
+	return n
 }
 
 // search reads the log backwards, and returns whole manifests, the newest first. A newer one than
@@ -181,6 +202,11 @@ func (f *fallback) load(ctx context.Context, ref Ref) (*known, error) {
 	if err != nil {
 		return nil, err
 	}
+	for o, s := range f.listed {
+		if s.Length == 0 && k.entry(o).State == stateLive {
+			return nil, fmt.Errorf("the manifest has never come into force: %w", atoll.ErrNotExist)
+		}
+	}
 	wasClone := k.entry(1).State == stateNone
 	if note := noteBehind(root); note != nil {
 		wasClone = note.Medium.Parent != nil
@@ -213,7 +239,7 @@ func (c *candidate) ends(o atoll.Ordinal) bool {
 	return st != stateNone && st != stateOpen
 }
 
-// survey reads the batch headers of a segment that the nodes hold. One without a readable header counts as hot.
+// survey reads the batch headers of a segment that the nodes hold.
 func (f *fallback) survey(ctx context.Context, o atoll.Ordinal) (*survey, error) {
 	if s := f.surveys[o]; s != nil {
 		return s, nil
@@ -272,6 +298,7 @@ func (f *fallback) rebuild(ctx context.Context, c *candidate, h catalog.Head) er
 	}
 	c.head, c.reach = h, mark.Seq-1
 	var absent []atoll.Ordinal // These segments lie behind the last hot one, and may have been hot too.
+	var short []atoll.Ordinal  // This is the last hot one, if it may have been longer.
 	last, complete := c.reach, true
 	for o := base; o < h.Next; o++ {
 		lane, known, err := f.place(ctx, c, o)
@@ -290,6 +317,13 @@ func (f *fallback) rebuild(ctx context.Context, c *candidate, h catalog.Head) er
 				return err
 			}
 			continues := s.first != 0 && s.first <= last+1
+			if !continues && short != nil {
+				c.cut, complete = append(c.cut, short...), false
+			}
+			short = nil
+			if _, listed := f.listed[o]; !listed && !c.ends(o) && !f.held[o].Sealed {
+				short = []atoll.Ordinal{o}
+			}
 			complete = c.placeAbsent(absent, mark, copyset, continues) && complete && s.first != 0
 			absent, last = nil, max(last, s.last)
 			if complete {
@@ -298,6 +332,7 @@ func (f *fallback) rebuild(ctx context.Context, c *candidate, h catalog.Head) er
 			complete = complete && !s.damaged
 		}
 	}
+	c.cut = append(c.cut, short...)
 	c.placeAbsent(absent, mark, copyset, false)
 	return nil
 }
@@ -321,6 +356,9 @@ func (f *fallback) place(ctx context.Context, c *candidate, o atoll.Ordinal) (la
 	s, err := f.survey(ctx, o)
 	if err != nil {
 		return 0, false, err
+	}
+	if s.damaged && s.first == 0 { // Not even its lane is known.
+		return 0, false, nil
 	}
 	if s.lane == catalog.Shards { // Only the lost remaps led to its blocks.
 		h.Dropped = append(h.Dropped, replica.Seg)

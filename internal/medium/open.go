@@ -97,7 +97,9 @@ func Open(ctx context.Context, opts Options, id atoll.MediumID) (*Medium, error)
 	m.stop = stop
 	m.wg.Go(func() { m.guard(background) })
 	m.wg.Go(func() { m.keep(background) })
-	m.wg.Go(func() { m.sweep(background) })
+	if !m.loss.FellBack { // No durable manifest says yet what the fallback drops (M6).
+		m.wg.Go(func() { m.sweep(background) })
+	}
 	m.wg.Go(func() { m.followMinimum(background) })
 	m.metrics.opened(time.Since(start))
 	m.log.InfoContext(ctx, "medium opened", "medium", id, "name", m.Info().Name, "epoch", m.epoch, "dur", time.Since(start))

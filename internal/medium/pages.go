@@ -144,7 +144,8 @@ func (m *Medium) storeVersions(ctx context.Context, lane catalog.Lane, d *draft)
 		if root == nil { // it must leave its segment
 			root, err = m.readOwn(ctx, v.Root)
 			if Damaged(err) && !d.compacts(v.Root.Ordinal) {
-				continue // A lost version must not stop all later manifests.
+				m.Hold(v.Root.Ordinal, +1) // A lost version stays where it is, and must not stop later manifests.
+				continue
 			}
 			if err != nil {
 				return fmt.Errorf("copy root of version %d: %w", number, err)

@@ -29,6 +29,8 @@ const (
 type Loss struct {
 	// FellBack says that an earlier manifest has replaced the newest.
 	FellBack bool
+	// Clones counts the clones of versions that the earlier manifest lacks. Replay does not bring back their maps.
+	Clones int
 	// Truncated says that replay has ended before the log did.
 	Truncated bool
 	// LogBytes is how much of the log is known to lie behind that point. There may have been more.

@@ -81,6 +81,37 @@ func TestFallBackToEarlierManifest(t *testing.T) {
 	})
 }
 
+// The log has the creation of versions, but not their deletion.
+func TestFallBackOverDeletedVersion(t *testing.T) {
+	runWithDamage(t, func(t *testing.T, r *damageRig) {
+		remove := func(name string, left int) {
+			succeeds(t)(r.control.DeleteVersion(t.Context(), &atollv1.DeleteVersionRequest{Name: name}))
+			o, release := clienttest.Hold(t, r.Server, "disk")
+			defer release()
+			eventually(t, name+" goes", func() bool { return len(o.Volume().Versions()) == left })
+		}
+		create(t, r.Server, "disk", "writethrough")
+		r.write("disk", 0, 1)
+		r.version("disk", "nightly")
+		r.write("disk", 1, 2)
+		remove("disk@nightly", 0)
+		r.version("disk", "nightly")
+		succeeds(t)(r.control.CloneVersion(t.Context(), &atollv1.CloneVersionRequest{Source: "disk@nightly", Name: "clone"}))
+		r.write("disk", 0, 3)
+		newest := r.close("disk").Manifest.Seg
+		r.whileStopped(func() { r.remove(newest) })
+		if losses, err := r.salvage("disk", true); !strings.Contains(losses, "clones of its latest versions (1)") {
+			t.Errorf("the dry run says %q, %v", losses, err)
+		}
+		r.mustFallBack("disk")
+		r.wantBlocks("disk@1", "1000")
+		remove("disk@1", 1)
+		r.wantBlocks("disk@nightly", "1200")
+		r.wantBlocks("disk", "3200")
+		checkAll(t, r.Server, "disk")
+	})
+}
+
 // The newest whole manifest lies among data, which outlives the map that it refers to.
 func TestFallBackPastLostMap(t *testing.T) {
 	runWithDamage(t, func(t *testing.T, r *damageRig) {

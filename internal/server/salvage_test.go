@@ -69,8 +69,9 @@ func (r *damageRig) spoil(text string) {
 		noError(r.t, err)
 		data := make([]byte, 8<<20)
 		n, _ := f.ReadAt(data, 0)
-		for data = data[:n]; bytes.Contains(data, []byte(text)); found = true {
-			at := bytes.Index(data, []byte(text))
+		for from := 0; bytes.Contains(data[from:n], []byte(text)); found = true {
+			at := from + bytes.Index(data[from:n], []byte(text))
+			from = at + len(text)
 			data[at]++
 			succeeds(r.t)(f.WriteAt(data[at:at+1], int64(at)))
 		}

@@ -62,7 +62,10 @@ func (b *Backend) tryOpen(ctx context.Context, rec catalog.Medium) error {
 
 func describeLoss(loss medium.Loss) (lines []string) {
 	if loss.FellBack {
-		lines = append(lines, "its newest manifest: deleted versions may return, changes of their names and protection may be undone, and clones may be damaged")
+		lines = append(lines, "its newest manifest: deleted versions may return, changes of their names and protection may be undone, and writes or restores that failed may take effect")
+	}
+	if loss.Clones > 0 {
+		lines = append(lines, fmt.Sprintf("the data that it shares with the clones of its latest versions (%d)", loss.Clones))
 	}
 	if loss.Truncated {
 		line := "the last writes and the versions among them, from the first damage in the log on"

@@ -474,7 +474,14 @@ func (v *Volume) trySettle(ctx context.Context, p *pending) error {
 		info.Medium, info.Epoch, info.Event = v.id, p.ver.epoch, p.v.Number
 		c.Root = encodeRoot(info, p.target.tops)
 	}
-	c.Change = func(s *medium.State) { s.CurParent = parent }
+	c.Change = func(s *medium.State) {
+		s.CurParent = parent
+		for i := range s.Versions { // A deleted version that a fallback has brought back yields its name.
+			if old := &s.Versions[i]; old.Number < nv.Number && old.Name == nv.Name && !old.Hidden() && !nv.Hidden() {
+				old.Name = ""
+			}
+		}
+	}
 	return v.commit(ctx, c, p.ver.led, nil)
 }
 

@@ -237,7 +237,7 @@ func (v *Volume) hurry() {
 	g := v.store.Garbage()
 	g.Ready -= g.Deferred
 	// Segments that are all dead are no victims: the next manifest drops them.
-	dead := g.Ready > 0 && g.Ready > v.store.Room().Coming && len(v.store.Victims(1)) == 0
+	dead := g.Ready > 0 && g.Ready > v.store.Room().Coming && len(v.victims(1)) == 0
 	if dead || g.Marked >= markedBytes || v.reclaim.discarded.Load() > 0 {
 		v.forceCheckpoint()
 	} else if v.overwritten() {
@@ -326,7 +326,7 @@ func (v *Volume) compactor(first bool) {
 // idleUnderPressure reports whether a volume has nothing to compact and no writer that
 // could change that.
 func (v *Volume) idleUnderPressure() bool {
-	return v.quiet() && len(v.store.Victims(1)) == 0 && v.store.Garbage().Cooling == 0
+	return v.quiet() && len(v.victims(1)) == 0 && v.store.Garbage().Cooling == 0
 }
 
 // compactOne compacts one segment, if one is worth it, and returns how long to
