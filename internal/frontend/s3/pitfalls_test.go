@@ -46,7 +46,7 @@ func testProtocol(t *testing.T) {
 		"limited-keys": (*cluster).limitedKeys, "signatures": (*cluster).signatures, "forms": (*cluster).forms, "public": (*cluster).public,
 		"unimplemented": (*cluster).unimplemented, "reads": (*cluster).reads, "copies": (*cluster).copies, "versions": (*cluster).versions,
 		"expiry": (*cluster).expiry, "quota": (*cluster).quota, "existing": (*cluster).existing,
-		"taken-name": (*cluster).takenName, "bound-keys": (*cluster).boundKeys,
+		"taken-name": (*cluster).takenName, "bound-keys": (*cluster).boundKeys, "restored-paths": (*cluster).restoredPaths,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -1,6 +1,7 @@
 package http
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	nethttp "net/http"
@@ -33,6 +34,13 @@ func (q *request) copy() error {
 	defer to.c.Close()
 	if err := q.checkLocks(stay.ID, &to); err != nil {
 		return to.about(path, err)
+	}
+	if q.restores(&to) {
+		if err := q.restore(&from.attr, &to); err != nil {
+			return to.about(path, err)
+		}
+		q.w.WriteHeader(nethttp.StatusCreated)
+		return nil
 	}
 	dir, base := parent(path)
 	p := place{dir: fs.Root, attr: fs.Attr{Ino: fs.Root, Mode: syscall.S_IFDIR}, got: true}
@@ -86,6 +94,7 @@ type transfer struct {
 	from, to *request
 	within   bool // both are states of one file system that is open once
 	shallow  bool // a directory is copied without its contents
+	objects  bool // The copies get their S3 labels. The source is local and does not change.
 	source   source
 	made     map[uint64]uint64 // copies of files with several names
 }
@@ -96,13 +105,13 @@ func (t *transfer) one(original *fs.Attr, p place) error {
 		return err
 	}
 	a := &permitted
-	set := fs.Set{Fields: fs.SetMode | fs.SetMtime | fs.SetUID | fs.SetGID, Mode: a.Mode & 0o7777, Mtime: a.Mtime, UID: a.UID, GID: a.GID}
+	set := settable(a)
 	m := fs.Make{Mode: a.Mode, UID: a.UID, GID: a.GID, Rdev: a.Rdev}
 	if a.IsDir() {
 		return t.dir(a, p, m, set)
 	}
 	if p.got && p.attr.IsDir() {
-		return fmt.Errorf("%s is a directory now; remove it first: %w", p.name, atoll.ErrExist)
+		return directoryInTheWay(p.name)
 	}
 	name := p.name
 	if p.got {
@@ -137,6 +146,15 @@ func (t *transfer) one(original *fs.Attr, p place) error {
 		return errors.Join(err, t.to.c.Unlink(p.dir, name))
 	}
 	return nil
+}
+
+// settable returns the attributes of a that a copy gets.
+func settable(a *fs.Attr) fs.Set {
+	return fs.Set{Fields: fs.SetMode | fs.SetMtime | fs.SetUID | fs.SetGID, Mode: a.Mode & 0o7777, Mtime: a.Mtime, UID: a.UID, GID: a.GID}
+}
+
+func directoryInTheWay(name string) error {
+	return fmt.Errorf("%s is a directory now; remove it first: %w", name, atoll.ErrExist)
 }
 
 // file copies a file's bytes, without its holes, and gives it a name when it is whole.
@@ -199,10 +217,23 @@ func (t *transfer) dir(a *fs.Attr, p place, m fs.Make, set fs.Set) error {
 // attributes gives a copy the extended attributes of its original, ACLs among them, and then the
 // others.
 func (t *transfer) attributes(from, to uint64, set fs.Set) error {
-	err := t.source.xattrs(from, func(name string, value []byte) error { return t.to.c.SetXattr(to, name, value, 0) })
+	err := t.source.xattrs(from, func(name string, value []byte) error {
+		has, err := t.to.c.GetXattr(to, name)
+		if err == nil && bytes.Equal(has, value) { // Setting it would need free space.
+			return nil
+		}
+		return t.to.c.SetXattr(to, name, value, 0)
+	})
 	if err != nil {
 		return err
 	}
 	_, err = t.to.c.SetAttr(t.from.ctx, to, set)
-	return err
+	if err != nil || !t.objects {
+		return err
+	}
+	o, err := t.from.c.Object(from)
+	if err != nil {
+		return err
+	}
+	return t.to.c.RestoreObject(to, o)
 }
