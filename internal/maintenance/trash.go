@@ -3,6 +3,7 @@ package maintenance
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -20,6 +21,9 @@ const (
 	scarceFor = 10 * time.Second
 )
 
+// protectionRetry is the pause before another try to purge a medium whose versions could not be read.
+const protectionRetry = 10 * time.Minute
+
 // Scarcity tracks how long space has been scarce with no deletion under way, and which media in the trash
 // have expired.
 type Scarcity struct {
@@ -27,6 +31,8 @@ type Scarcity struct {
 	late  host.Overdue[atoll.MediumID]
 	// protected has the times of removal of the media that have a protected version although their notes deny it.
 	protected map[atoll.MediumID]time.Time
+	// unknown has the times of the next try for the media whose protection is unknown.
+	unknown map[atoll.MediumID]time.Time
 }
 
 // lasts records the current usage and reports whether media must be purged early.
@@ -41,23 +47,25 @@ func (c *Scarcity) lasts(now time.Time, used float64, deleting bool) bool {
 }
 
 // toPurge returns the expired media in the trash. If there are none and early is set, it returns the oldest.
-// It passes over media with protected versions.
+// It passes over media that have protected versions, or may have.
 func (c *Scarcity) toPurge(all map[atoll.MediumID]catalog.Trash, now time.Time, early bool) []atoll.MediumID {
 	kept := make(map[atoll.MediumID]host.Span, len(all))
 	var oldest atoll.MediumID
-	stillProtected := map[atoll.MediumID]time.Time{}
+	stillProtected, stillUnknown := map[atoll.MediumID]time.Time{}, map[atoll.MediumID]time.Time{}
 	for id, t := range all {
 		if removed, found := c.protected[id]; t.Protected || found && removed.Equal(t.Removed) {
 			stillProtected[id] = t.Removed
 			continue
 		}
 		kept[id] = host.Span{From: t.Removed, Until: t.Expires}
-		if oldest == 0 || t.Removed.Before(all[oldest].Removed) {
+		if now.Before(c.unknown[id]) {
+			stillUnknown[id] = c.unknown[id]
+		} else if oldest == 0 || t.Removed.Before(all[oldest].Removed) {
 			oldest = id
 		}
 	}
-	c.protected = stillProtected
-	purge := c.late.Pick(kept, now)
+	c.protected, c.unknown = stillProtected, stillUnknown
+	purge := slices.DeleteFunc(c.late.Pick(kept, now), func(id atoll.MediumID) bool { return now.Before(c.unknown[id]) })
 	if len(purge) == 0 && oldest != 0 && early {
 		purge = append(purge, oldest)
 	}
@@ -85,6 +93,9 @@ func (w *Worker) ExpireTrash(ctx context.Context, now time.Time, c *Scarcity) er
 		if errors.Is(err, mediaset.ErrProtected) {
 			c.protected[id] = all[id].Removed
 			continue
+		}
+		if errors.Is(err, mediaset.ErrProtectionUnknown) {
+			c.unknown[id] = now.Add(protectionRetry)
 		}
 		if err != nil {
 			if !errors.Is(err, atoll.ErrNotExist) {

@@ -20,6 +20,11 @@ func TestOldestIsPurgedEarly(t *testing.T) {
 			t.Errorf("early %v: purged %v", early, got)
 		}
 	}
+	c := Scarcity{unknown: map[atoll.MediumID]time.Time{3: now.Add(protectionRetry)}}
+	got := append(c.toPurge(old, now, true), c.toPurge(old, now.Add(protectionRetry), true)...)
+	if !slices.Equal(got, []atoll.MediumID{2, 3}) {
+		t.Errorf("while the protection of the oldest is unknown, and later: purged %v", got)
+	}
 }
 
 // Space counts as scarce only after a while, and only if nothing is being deleted, because nodes report freed space

@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/maintenance"
+	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -64,4 +65,37 @@ func testProtectedVersionKeepsItsMedium(t *testing.T) {
 		must(b.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: name + "@gold", Protected: new(false)}))
 		must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: name, Now: true}))
 	}
+}
+
+// Protection holds while the manifest's disks are down, and ends when they are declared lost.
+func TestProtectionOutlastsAnOutage(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testProtectionOutlastsAnOutage)
+}
+
+func testProtectionOutlastsAnOutage(t *testing.T) {
+	s, ctx, must := codedServer(t, 6), t.Context(), clienttest.Succeeds(t)
+	b := s.control
+	create(t, s, "v", "")
+	must(b.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"v"}, Protected: true}))
+	id := clienttest.MediumID(t, s, "v")
+	eventually(t, "it is closed", func() bool { return clienttest.CloseUnused(t, s, id) })
+	head, err := s.cat.Head(ctx, id)
+	must(nil, err)
+	holders := s.cat.State().CopysetOf(head.Manifest.Seg).Nodes
+	killNodes(t, s, holders...)
+
+	want(t, errorOf(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "v", Now: true})), mediaset.ErrProtectionUnknown)
+	must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "v"}))
+	var scarcity maintenance.Scarcity
+	for day := range 3 {
+		err = s.worker.ExpireTrash(ctx, time.Now().AddDate(0, 0, 2+day), &scarcity)
+	}
+	want(t, err, mediaset.ErrProtectionUnknown)
+	for _, node := range holders {
+		want(t, errorOf(b.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{All: true})), mediaset.ErrProtectionUnknown)
+		must(b.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(node), State: "removed", Lost: true}))
+	}
+	must(b.PurgeTrash(ctx, &atollv1.PurgeTrashRequest{Id: id.String()}))
 }

@@ -51,7 +51,7 @@ func expiryOf(note catalog.Trash) *timestamppb.Timestamp {
 func (b *Backend) noteProtection(ctx context.Context, rec catalog.Medium, note *catalog.Trash) error {
 	err := b.volumes.RefuseProtected(ctx, rec)
 	note.Protected = errors.Is(err, mediaset.ErrProtected)
-	if note.Protected {
+	if note.Protected || errors.Is(err, mediaset.ErrProtectionUnknown) { // A purge checks again.
 		return nil
 	}
 	return err
@@ -291,6 +291,7 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 		list = slices.DeleteFunc(all, func(m catalog.Medium) bool { return !r.All && m.Trash.Expires.After(r.ExpiredBefore.AsTime()) })
 	}
 	out := &atollv1.PurgeTrashResponse{}
+	var unknown error
 	for _, m := range list {
 		if err := b.stopCheck(ctx, m); err != nil {
 			return nil, err
@@ -298,6 +299,10 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 		gone, err := b.volumes.Purge(ctx, m.ID)
 		if errors.Is(err, mediaset.ErrProtected) && r.Id == "" {
 			out.Protected++
+			continue
+		}
+		if errors.Is(err, mediaset.ErrProtectionUnknown) {
+			unknown = err
 			continue
 		}
 		if errors.Is(err, atoll.ErrNotExist) {
@@ -311,5 +316,5 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 		out.Bytes += gone.Trash.Bytes
 		b.log.Info("medium purged from the trash", "medium", m.ID, "name", gone.Name)
 	}
-	return out, nil
+	return out, unknown
 }
