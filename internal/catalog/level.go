@@ -57,7 +57,7 @@ const LevelS3 = 6
 // LevelSplitCopysets is the level from which a copyset can be split.
 const LevelSplitCopysets = 7
 
-// LevelRoster is the level from which logs list the cluster's nodes. A restored catalog awaits those that it
+// LevelRoster is the level from which disks and logs list the cluster's nodes. A restored catalog awaits those that it
 // does not know, in records that an older server could not take over.
 const LevelRoster = 7
 

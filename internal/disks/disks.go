@@ -13,6 +13,7 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -40,6 +41,8 @@ type Disk struct {
 
 	watchdog  *watchdog
 	unchanged func() error // unchanged fails once Path no longer leads to the node's files.
+
+	roster *atomic.Pointer[roster] // roster is what was last written to the disk.
 
 	// Set.mu guards the fields below.
 	Node *node.Node // Node is nil while it is "dead" in a demo.
@@ -171,7 +174,7 @@ func (d *Set) openAs(ctx context.Context, path string, format bool, state catalo
 	if err != nil {
 		return nil, err
 	}
-	k := &Disk{Path: path, dir: dir, fs: dir.FS, watchdog: newWatchdog()}
+	k := &Disk{Path: path, dir: dir, fs: dir.FS, watchdog: newWatchdog(), roster: new(atomic.Pointer[roster])}
 	if d.opts.Faults {
 		k.fault = host.NewFault(dir.FS)
 		k.fs = k.fault
@@ -240,6 +243,9 @@ func (d *Set) serve(ctx context.Context, k *Disk, format bool, state catalog.Nod
 
 // registerOne records in the catalog where the disk is served. Only a new node gets the state.
 func (d *Set) registerOne(ctx context.Context, k *Disk, state catalog.NodeState) (err error) {
+	if err := d.awaitRoster(ctx, k); err != nil {
+		return err
+	}
 	sess := d.session()
 	k.Record, err = d.cat.RegisterNode(ctx, sess, catalog.Node{
 		ID: k.id.Node, Disk: k.id.Disk, Incarnation: k.id.Incarnation, Addr: d.opts.Addr, Path: k.Path,

@@ -133,6 +133,7 @@ func (d *Set) watch(ctx context.Context) {
 				d.drop(k)
 			}
 		}
+		d.updateRosters()
 		d.withdraw(ctx)
 		for path, m := range d.Missing() {
 			if inSettings := slices.Contains(d.opts.Paths, path) && !d.onlyAdded(path); d.removed(m.node) && !inSettings {

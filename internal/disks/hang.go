@@ -56,14 +56,7 @@ func (w *watchdog) ask(ctx context.Context, fn func(context.Context) error) erro
 // probe begins a durable write, unless the last has not ended. The kernel answers other calls from its caches.
 // Errors show that the disk answers, and the node meets them itself.
 func (w *watchdog) probe(fs host.FS) {
-	select {
-	case w.probing <- struct{}{}:
-	default:
-		return
-	}
-	now := time.Now()
-	w.began.Store(&now)
-	go func() {
+	w.probeWith(func() {
 		_, _, _ = fs.Space()
 		if f, err := fs.Create(probeFile); err == nil {
 			b := host.Alloc(atoll.BlockSize)
@@ -73,6 +66,20 @@ func (w *watchdog) probe(fs host.FS) {
 			b.Release()
 		}
 		_ = fs.Remove(probeFile)
+	})
+}
+
+// probeWith is probe with the caller's write.
+func (w *watchdog) probeWith(write func()) {
+	select {
+	case w.probing <- struct{}{}:
+	default:
+		return
+	}
+	now := time.Now()
+	w.began.Store(&now)
+	go func() {
+		write()
 		w.began.Store(nil)
 		<-w.probing
 	}()

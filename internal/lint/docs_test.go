@@ -21,6 +21,7 @@ var formats = []struct{ title, file string }{
 	{"Disks: the superblock", "internal/segment/super.go"},
 	{"Disks: the state file", "internal/node/states.go"},
 	{"Disks: progress of the scrub", "internal/node/scrub.go"},
+	{"Disks: the list of nodes", "internal/disks/roster.go"},
 	{"Media: manifest, notes", "internal/medium/format.go"},
 	{"Media: coded segments", "internal/medium/encode.go"},
 	{"Media: encryption", "internal/crypt/format.go"},

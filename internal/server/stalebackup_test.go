@@ -2,6 +2,8 @@ package server
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -157,23 +159,77 @@ func testBackupOlderThanEverything(t *testing.T) {
 	}
 }
 
+// drainFirstNodes moves everything off the nodes 1 to 3, which stay in the cluster.
+func drainFirstNodes(t *testing.T, s *Server) {
+	t.Helper()
+	ctx, ok := t.Context(), clienttest.Succeeds(t)
+	for id := range uint32(3) {
+		ok(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: id + 1, State: "draining"}))
+	}
+	eventually(t, "drained", func() bool {
+		return !slices.ContainsFunc([]atoll.NodeID{1, 2, 3}, func(id atoll.NodeID) bool {
+			sets, moves := clienttest.MemberOf(s, id)
+			return sets+moves > 0
+		})
+	})
+}
+
+// rosters waits until each disk of a server lists so many nodes of its host, and returns these files.
+func rosters(t *testing.T, s *Server, nodes int) (paths []string) {
+	t.Helper()
+	for _, k := range s.disks.List() {
+		path := filepath.Join(k.Path, "roster")
+		eventually(t, "the disk lists the new nodes", func() bool {
+			text, _ := os.ReadFile(path)
+			return strings.Count(string(text), s.cfg.Host) >= nodes
+		})
+		paths = append(paths, path)
+	}
+	return paths
+}
+
+func removeFiles(t *testing.T, paths []string) {
+	t.Helper()
+	for _, path := range paths {
+		clienttest.NoError(t, os.Remove(path))
+	}
+}
+
+// Only the logs on the old nodes tell of the new ones.
 func TestNodesNewerThanBackup(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
-	virtualtest.Run(t, testNodesNewerThanBackup)
+	virtualtest.Run(t, func(t *testing.T) { testNodesNewerThanBackup(t, true) })
 }
 
-func testNodesNewerThanBackup(t *testing.T) {
+// Only the old disks' rosters tell of the new nodes.
+func TestMediumWrittenOnlyToNewerNodes(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, func(t *testing.T) { testNodesNewerThanBackup(t, false) })
+}
+
+func testNodesNewerThanBackup(t *testing.T, writesToOld bool) {
 	r := newRefillable(t)
 	cfg := r.config(3)
 	s := r.start(cfg)
 	createFilled(t, s, "old", "")
+	if !writesToOld {
+		eventually(t, "it is closed", func() bool { return clienttest.CloseUnused(t, s, clienttest.MediumID(t, s, "old")) })
+	}
 	backup := backUp(t, s)
 	lateCfg := r.config(3, "--roles", "node", "--join", cfg.Listen, "--token", token(t, s, 0))
 	late := r.start(lateCfg)
 	eventually(t, "nodes up", func() bool { return s.control.ActiveNodes() == 6 })
+	lists := rosters(t, s, 6)
+	if !writesToOld {
+		drainFirstNodes(t, s)
+	}
 	refillVolume(t, s, "old", 2)
 	mustStop(t, s)
+	if writesToOld {
+		removeFiles(t, lists)
+	}
 	_ = late.Stop() // It has lost its controller.
 
 	r.refill(backup)
@@ -206,22 +262,16 @@ func testUnclaimedSegments(t *testing.T) {
 	lateCfg := r.config(4, "--roles", "node", "--join", cfg.Listen, "--token", token(t, s, 0))
 	late := r.start(lateCfg)
 	eventually(t, "nodes up", func() bool { return s.control.ActiveNodes() == 7 })
-	for id := range uint32(3) {
-		ok(s.control.SetNode(ctx, &atollv1.SetNodeRequest{Id: id + 1, State: "draining"}))
-	}
-	eventually(t, "drained", func() bool {
-		return !slices.ContainsFunc([]atoll.NodeID{1, 2, 3}, func(id atoll.NodeID) bool {
-			sets, moves := clienttest.MemberOf(s, id)
-			return sets+moves > 0
-		})
-	})
+	drainFirstNodes(t, s)
 	ids := map[string]string{}
 	for name, redundancy := range map[string]string{"plain": "", "coded": "ec=3+1", "junk": ""} {
 		createFilled(t, s, name, redundancy)
 		recode(t, s, name)
 		ids[name] = clienttest.MediumID(t, s, name).String()
 	}
+	lists := rosters(t, s, 7)
 	mustStop(t, s)
+	removeFiles(t, lists)
 	_ = late.Stop() // It has lost its controller.
 
 	r.refill(backup)
