@@ -292,6 +292,9 @@ const (
 	otherCall = 10 * time.Minute
 )
 
+// Unbounded is the time limit of a call that bounds each of its steps instead.
+const Unbounded = 365 * 24 * time.Hour
+
 // limitOf bounds a call.
 func limitOf(procedure string) time.Duration {
 	switch procedure {
@@ -303,7 +306,7 @@ func limitOf(procedure string) time.Duration {
 	case atollv1connect.ClusterServiceListLossesProcedure, atollv1connect.ClusterServiceSetNodeProcedure: // They may read all manifests.
 		return longCall
 	case atollv1connect.ClusterServiceAdoptSegmentsProcedure, atollv1connect.ClusterServiceDiscardSegmentsProcedure:
-		return longCall
+		return Unbounded
 	}
 	return otherCall
 }

@@ -41,7 +41,7 @@ func (a *App) addUnclaimedFlags(cmd *cobra.Command) {
 			return client.Usagef("--adopt and --discard cannot be combined with names, a check or each other")
 		}
 		if !cmd.Flags().Changed("timeout") {
-			a.Timeout = checkTimeout
+			a.Timeout = api.Unbounded
 		}
 		if adopts {
 			return a.adoptSegments(cmd, u)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -17,6 +18,16 @@ import (
 // ErrNoRecord is Adopt's error if neither the log nor the caller says what kind of medium it is.
 var ErrNoRecord = fmt.Errorf("the segments do not say what they are: %w", atoll.ErrInvalid)
 
+// stepLimit bounds one step of Adopt or Discard: a listing, the search of the log, or the work on one replica.
+// Their total time grows with the medium, and has no limit.
+const stepLimit = time.Hour
+
+func step(ctx context.Context, fn func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	return fn(ctx)
+}
+
 // Adopt enters the medium want.ID from its unclaimed segments, and deletes nothing. The record comes from the log, with
 // want's name if that is set. If the log has no record, want is used as a whole. A medium whose log is damaged is entered
 // with a defect. All nodes must answer.
@@ -25,7 +36,9 @@ func Adopt(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, want 
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	f, damage := medium.Find(ctx, nodes, want.ID, 0, copies)
+	searching, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	f, damage := medium.Find(searching, nodes, want.ID, 0, copies)
 	if damage != nil && !errors.Is(damage, medium.ErrDamagedLog) {
 		return catalog.Medium{}, damage
 	}
@@ -122,7 +135,8 @@ func copyToMembers(ctx context.Context, nodes *stream.Nodes, set catalog.Copyset
 			continue
 		}
 		longest := slices.MaxFunc(sources, func(a, b stream.Copy) int { return cmp.Compare(a.Length, b.Length) })
-		if err := nodes.CopyReplica(ctx, longest, member, epoch); err != nil {
+		err := step(ctx, func(ctx context.Context) error { return nodes.CopyReplica(ctx, longest, member, epoch) })
+		if err != nil {
 			return err
 		}
 	}
@@ -146,7 +160,8 @@ func Discard(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id 
 		if err := requireUnknown(ctx, cat, id); err != nil { // Somebody may adopt the medium meanwhile.
 			return 0, err
 		}
-		if err := nodes.DeleteCopy(ctx, c.Node, c.Seg, c.Epoch+1); err != nil {
+		err := step(ctx, func(ctx context.Context) error { return nodes.DeleteCopy(ctx, c.Node, c.Seg, c.Epoch+1) })
+		if err != nil {
 			return 0, fmt.Errorf("delete segment %v on node %v: %w", c.Seg, c.Node, err)
 		}
 	}
@@ -155,6 +170,8 @@ func Discard(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id 
 
 // listUnclaimed returns all replicas of a medium that has no record.
 func listUnclaimed(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id atoll.MediumID) ([]stream.Copy, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
 	if err := cmp.Or(cat.State().Reconciled(), requireUnknown(ctx, cat, id)); err != nil {
 		return nil, err
 	}
