@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/pki"
 	"github.com/atollstore/atoll/internal/retry"
 )
@@ -113,11 +114,30 @@ func (s *Membership) admitted(ctx context.Context, ca *pki.CA, r *atollv1.JoinRe
 	}
 	initial, err := addController(ctx, etcd, id, strings.TrimPrefix(r.PeerUrl, "https://"))
 	if err != nil {
-		return nil, err
+		return nil, explainRefusal(s.cat.State(), members, err)
 	}
 	resp.InitialCluster = formatInitial(initial)
 	resp.CaKey, err = ca.KeyPEM()
 	return resp, err
+}
+
+// explainRefusal replaces etcd's refusal of a new member by its cause, if that is a controller that is down.
+func explainRefusal(st *catalog.State, members []kv.Member, err error) error {
+	if !errors.Is(err, atoll.ErrUnavailable) && !errors.Is(err, atoll.ErrTimeout) {
+		return err
+	}
+	running := map[string]bool{}
+	for _, p := range st.Processes {
+		running[p.Member] = true
+	}
+	for _, m := range members {
+		if !m.Learner && !running[m.Name] {
+			name := st.ServerName(m.Name)
+			return api.WithHint(fmt.Errorf("no controller can join while controller %s is down: %w", name, atoll.ErrUnavailable),
+				fmt.Sprintf(`start it; if it is lost: "atoll controller remove %s"`, name))
+		}
+	}
+	return err
 }
 
 // memberAdder is the part of an etcd server that addController uses.

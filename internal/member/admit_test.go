@@ -3,10 +3,14 @@ package member
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/kv"
 )
 
 // refusingEtcd is busy at first, and then finds the address taken.
@@ -27,4 +31,19 @@ func TestTakenAddressIsNotRetried(t *testing.T) {
 			t.Errorf("after %d calls: %v", etcd.calls, err)
 		}
 	})
+}
+
+func TestRefusalNamesTheControllerThatIsDown(t *testing.T) {
+	st := &catalog.State{
+		Processes:    map[atoll.UUID]catalog.Process{{1}: {Member: "a"}},
+		Certificates: map[string]catalog.Certificate{"server/c": {Server: "c", Host: "host3"}},
+	}
+	members := []kv.Member{{Name: "a"}, {Name: "b", Learner: true}, {Name: "c"}}
+	err := explainRefusal(st, members, atoll.ErrUnavailable)
+	if !strings.Contains(err.Error(), "host3 is down") || !strings.Contains(api.Hint(err), "atoll controller remove host3") {
+		t.Errorf("%v; %s", err, api.Hint(err))
+	}
+	if explainRefusal(st, members[:2], atoll.ErrUnavailable) != atoll.ErrUnavailable || explainRefusal(st, members, atoll.ErrExist) != atoll.ErrExist {
+		t.Error("another cause was replaced")
+	}
 }

@@ -318,9 +318,13 @@ func (s *Membership) takeOffice(ctx context.Context, ca *pki.CA) error {
 	if err := s.home.NoteGeneration(ctx, store); err != nil {
 		return err
 	}
-	initial, err := store.AddMember(ctx, s.home.rec.Member, peer)
+	members, err := store.Members(ctx)
 	if err != nil {
 		return err
+	}
+	initial, err := store.AddMember(ctx, s.home.rec.Member, peer)
+	if err != nil {
+		return explainRefusal(s.cat.State(), members, err)
 	}
 	err = s.home.takeOffice(ca, formatInitial(initial))
 	var etcd *kv.EtcdServer
