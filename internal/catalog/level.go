@@ -23,7 +23,7 @@ import (
 //	6  rules for copies to remotes; disk classes; e-mail addresses as user names;
 //	   buckets, which are file systems of format 3, and access keys
 //	7  split copysets; a minimum of replicas; ranges of abandoned segments in heads;
-//	   exclusive volumes and mounts; access keys on standby; options of rules
+//	   exclusive volumes and mounts; access keys on standby; options of rules; clones that share data in stores
 const Level = 7
 
 // LevelFieldExpiry is the level from which hash fields can expire.
@@ -83,6 +83,10 @@ const LevelStandbyKeys = 7
 
 // LevelLostMedia is the level from which DefectLost is recorded, which older servers would never clear.
 const LevelLostMedia = 7
+
+// LevelSharedClones is the level from which clones share data in stores and restores. Older servers would
+// take a clone's copies for its parent's.
+const LevelSharedClones = 7
 
 // LevelPages is the newest level that has changed what the pages of a medium other than a bucket can hold. Copies and
 // mirrors ask no more of the cluster that receives them.

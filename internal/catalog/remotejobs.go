@@ -49,6 +49,16 @@ type RemoteJob struct {
 	ReadData bool   `json:"readData,omitempty"` // ReadData makes a verification read every object.
 	Rate     int64  `json:"rate,omitempty"`     // Rate is in bytes a second; with 0, only the remote's limit applies.
 
+	// Ancestors are those of a clone whose first copy has yet to store what it shares with them.
+	Ancestors []atoll.MediumID `json:"ancestors,omitempty"`
+	// Shared marks a restore whose medium may become a clone or a parent. It needs LevelSharedClones.
+	Shared bool `json:"shared,omitempty"`
+	// Parent is the job that this one waits for, which makes its medium a clone of the copy Origin.
+	Parent string `json:"parent,omitempty"`
+	Origin string `json:"origin,omitempty"`
+	// Temporary says that the medium is restored only for its clones, and then deleted.
+	Temporary bool `json:"temporary,omitempty"`
+
 	// Scrub is set in a verification that the remote's schedule has started.
 	Scrub *ScrubSample `json:"scrub,omitempty"`
 	// AllowHoles lets a restore skip what is damaged, and Loss says what it has skipped.
@@ -93,6 +103,12 @@ func (c *Catalog) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, err
 	}
 	if j.Created = now(); j.ID == "" {
 		j.ID = string(j.Kind) + "-" + c.mark()[:10]
+	}
+	if j.Kind == JobCopy && c.State().RemoteCopies[RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}].Last.ID == "" {
+		m, _ := c.Medium(ctx, j.Medium) // Without the list, relatives may send the same data at once.
+		for _, a := range m.Ancestors {
+			j.Ancestors = append(j.Ancestors, a.Medium)
+		}
 	}
 	err := addRecord(ctx, c, remoteJobPrefix+j.ID, []string{remotePrefix + j.Remote}, j, func(old RemoteJob) bool { return old.Created.Equal(j.Created) })
 	if err != nil {

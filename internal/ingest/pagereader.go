@@ -38,6 +38,7 @@ type PageReader struct {
 	view, base *medium.View // base may be nil.
 	vol        *volume.Volume
 	layout     Layout
+	borrowed   bool // view relies on a clone's pin.
 }
 
 // ReadPages opens a version. base is the number of the version with which Changes compares it,
@@ -63,15 +64,23 @@ func ReadPages(ctx context.Context, media *mediaset.Set, id atoll.MediumID, spec
 	if r.view, err = medium.OpenView(ctx, open, id, spec); err != nil {
 		return nil, err
 	}
+	if err := r.openVolume(ctx, media); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+func (r *PageReader) openVolume(ctx context.Context, media *mediaset.Set) (err error) {
+	opts := media.VolumeOptions(r.Info().ID)
 	// The shared cache is bypassed: each page is read once, and would displace what clients use.
 	opts.Cache = nil
 	r.vol, err = volume.OpenVersion(ctx, r.view, opts)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	r.layout = LayoutOf(open.Catalog, r.view.Info())
+	r.layout = LayoutOf(media.MediumOptions().Catalog, r.view.Info())
 	r.layout.Size, r.layout.ImageSize = r.Version().Size, r.Version().Props[propImageSize]
-	return r, nil
+	return nil
 }
 
 // Version returns the version that is open.
@@ -126,7 +135,7 @@ func (r *PageReader) Close() (err error) {
 		err = r.vol.Close(ctx)
 	}
 	for _, view := range []*medium.View{r.view, r.base} {
-		if view != nil {
+		if view != nil && !r.borrowed {
 			err = errors.Join(err, view.Close(ctx))
 		}
 	}

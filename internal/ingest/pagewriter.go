@@ -69,6 +69,7 @@ type PageWriter struct {
 	set    *mediaset.Set
 	o      *mediaset.Handle
 	layout Layout
+	base   uint64
 	hold   *mediaset.Exclusive
 	ended  bool
 }
@@ -99,7 +100,7 @@ func WritePages(ctx context.Context, media *mediaset.Set, rec catalog.Medium, l 
 		o.Release()
 		return nil, naming.Named(err, rec)
 	}
-	w := &PageWriter{set: media, o: o, layout: l, hold: hold}
+	w := &PageWriter{set: media, o: o, layout: l, base: opts.Base, hold: hold}
 	if err := w.begin(ctx, opts); err != nil {
 		return nil, errors.Join(naming.Named(err, rec), w.Abort())
 	}
@@ -165,9 +166,9 @@ func (w *PageWriter) Zero(ctx context.Context, off, n int64) error {
 // Flush makes what was written durable, for a writer that resumes.
 func (w *PageWriter) Flush(ctx context.Context) error { return w.o.Volume().Flush(ctx) }
 
-// Allocated returns how many bytes are not holes. It reads the whole map.
+// Allocated returns how many bytes are neither holes nor the base's. It may read the whole map.
 func (w *PageWriter) Allocated(ctx context.Context) (bytes int64, err error) {
-	err = w.o.Volume().Extents(ctx, 0, w.layout.Size, func(n int64, hole bool) bool {
+	err = w.o.Volume().Diff(ctx, w.base, 0, 0, w.layout.Size, func(_, n int64, hole bool) bool {
 		if !hole {
 			bytes += n
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,6 +39,9 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	var marks []Mark
 	var result remote.CopyResult
 	if err = r.noteKnownDamage(ctx, store, j, source); err == nil {
+		err = r.copyOrigins(ctx, store, j, src)
+	}
+	if err == nil {
 		marks, err = r.copyMarked(ctx, store, j, rec, src)
 	}
 	if err == nil {
@@ -90,7 +94,18 @@ func (r *Runner) send(ctx context.Context, store *Store, j *job, rec catalog.Med
 	if meta.DirOwners, err = dirOwners(ctx, r.cat, rec.Name, map[string]string{}); err != nil {
 		return remote.CopyResult{}, err
 	}
-	for _, v := range src.pages.Versions() {
+	opts.Origin, opts.Hidden = src.origin, src.hidden
+	clone, err := store.IsClone(ctx, opts.Medium)
+	if err != nil {
+		return remote.CopyResult{}, err
+	}
+	if clone || src.hidden {
+		meta.Format = familyFormat
+	}
+	if src.cloned, err = src.pages.Cloned(ctx, r.cat); err != nil {
+		return remote.CopyResult{}, err
+	}
+	for _, v := range slices.Concat(src.pages.Versions(), src.cloned) {
 		opts.Bases = append(opts.Bases, versionName(v))
 		if v.Number > version.Number {
 			meta.Newest = max(meta.Newest, v.Number)
@@ -170,6 +185,10 @@ type source struct {
 	pages *ingest.PageReader
 	// against compares the version with the bases that the store has asked for.
 	against map[string]*ingest.PageReader
+
+	cloned []medium.Version // cloned has the versions that clones keep, which can be bases even if they were deleted.
+	origin string           // origin and hidden are as in remote.Description.
+	hidden bool
 }
 
 func openSource(ctx context.Context, media *mediaset.Set, rec catalog.Medium, version uint64) (*source, error) {
@@ -180,7 +199,11 @@ func openSource(ctx context.Context, media *mediaset.Set, rec catalog.Medium, ve
 	if err != nil {
 		return nil, err
 	}
-	return &source{media: media, id: rec.ID, pages: pages, against: map[string]*ingest.PageReader{"": pages}}, nil
+	return newSource(media, pages), nil
+}
+
+func newSource(media *mediaset.Set, pages *ingest.PageReader) *source {
+	return &source{media: media, id: pages.Info().ID, pages: pages, against: map[string]*ingest.PageReader{"": pages}}
 }
 
 // Size implements remote.Source.
@@ -196,28 +219,36 @@ func (s *source) ReadAt(ctx context.Context, p []byte, off int64) error {
 
 // Changes implements remote.Source.
 func (s *source) Changes(ctx context.Context, since string, fn func(off, n int64, zero bool) bool) error {
-	if s.against[since] == nil {
-		var base uint64
-		for _, v := range s.pages.Versions() {
-			if versionName(v) == since {
-				base = v.Number
-			}
-		}
-		var err error = atoll.ErrNotExist
-		var pages *ingest.PageReader
-		if base != 0 {
-			pages, err = ingest.ReadPages(ctx, s.media, s.id, medium.VersionSpec{Number: s.pages.Version().Number}, base)
-		}
-		if errors.Is(err, atoll.ErrNotExist) { // The next attempt has other bases.
-			number, _, _ := strings.Cut(since, "/")
-			return fmt.Errorf("version %s was deleted while it was compared: %w", number, atoll.ErrConflict)
-		}
-		if err != nil {
-			return err
-		}
-		s.against[since] = pages
+	if since == remote.SinceOrigin {
+		return s.pages.ChangesSinceParent(ctx, fn)
 	}
-	return s.against[since].Changes(ctx, 0, fn)
+	if s.against[since] != nil {
+		return s.against[since].Changes(ctx, 0, fn)
+	}
+	err := s.compare(ctx, since, fn)
+	if errors.Is(err, atoll.ErrNotExist) { // The next attempt has other bases.
+		number, _, _ := strings.Cut(since, "/")
+		return fmt.Errorf("version %s was deleted while it was compared: %w", number, atoll.ErrConflict)
+	}
+	return err
+}
+
+// compare is Changes for a base that is not pinned yet.
+func (s *source) compare(ctx context.Context, since string, fn func(off, n int64, zero bool) bool) error {
+	bases := slices.Concat(s.cloned, s.pages.Versions())
+	i := slices.IndexFunc(bases, func(v medium.Version) bool { return versionName(v) == since })
+	if i < 0 {
+		return atoll.ErrNotExist
+	}
+	if s.hidden || i < len(s.cloned) {
+		return s.pages.ChangesSince(ctx, bases[i].Number, fn)
+	}
+	pages, err := ingest.ReadPages(ctx, s.media, s.id, medium.VersionSpec{Number: s.pages.Version().Number}, bases[i].Number)
+	if err != nil {
+		return err
+	}
+	s.against[since] = pages
+	return pages.Changes(ctx, 0, fn)
 }
 
 // close removes the pins. It may be called again.

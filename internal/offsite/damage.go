@@ -1,11 +1,11 @@
 package offsite
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -32,17 +32,17 @@ func reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, sto
 	if err != nil {
 		return nil, err
 	}
-	byPrefix := map[string][]Copy{} // An unreadable copy has an ID, but no source.
+	byPrefix, keys := map[string][]Copy{}, map[string]string{} // An unreadable copy has an ID, but no source.
 	for _, h := range list.media {
-		prefix, _, _ := strings.Cut(h.copies[0].ID, "-")
-		byPrefix[prefix] = h.copies
+		keys[h.source] = remote.MediumKey(h.copies[0].ID)
+		byPrefix[keys[h.source]] = h.copies
 	}
 	for key, state := range st.RemoteCopies {
 		own := sourceName(st.Cluster.ID, key.Medium)
 		if key.Remote != store.name || source != "" && source != own {
 			continue
 		}
-		last, damage, lost := assess(state, byPrefix[store.IDPrefix(own)], found)
+		last, damage, lost := assess(state, byPrefix[cmp.Or(keys[own], remote.MediumKey(state.Last.ID), store.IDPrefix(own))], found)
 		if last.ID == state.Last.ID && damage == state.Damage {
 			continue
 		}

@@ -54,11 +54,12 @@ func (s *Store) listWith(ctx context.Context, list func(context.Context, string)
 }
 
 // newListing groups copies by medium. The keys of labels are sources.
-func newListing(remote string, copies []Copy, labels map[string]label) Listing {
-	l, previous := Listing{remote: remote}, ""
+func newListing(store string, copies []Copy, labels map[string]label) Listing {
+	l, previous := Listing{remote: store}, ""
 	// An ID begins with its medium and sequence number, which holds for unreadable copies too.
 	for _, c := range slices.SortedFunc(slices.Values(copies), func(a, b Copy) int { return cmp.Compare(a.ID, b.ID) }) {
-		if medium, _, _ := strings.Cut(c.ID, "-"); medium != previous {
+		medium := remote.MediumKey(c.ID)
+		if medium != previous {
 			l.media, previous = append(l.media, history{}), medium
 		}
 		l.media[len(l.media)-1].add(c)

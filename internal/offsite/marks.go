@@ -56,7 +56,7 @@ func (r *Runner) copyMarked(ctx context.Context, store *Store, j *job, rec catal
 	release, byRule := src.pages.Release(), j.Scheduled && j.Rule != ""
 	marked, dropped := markedVersions(src.pages.Versions(), release, j.Version)
 	if dropped > 0 && byRule {
-		r.warnOfMarks(ctx, j, fmt.Sprintf("%d old named or protected versions are not copied; the limit is %d", dropped, maxMarks))
+		r.warn(ctx, j, fmt.Sprintf("%d old named or protected versions are not copied; the limit is %d", dropped, maxMarks))
 	}
 	stored := map[string]bool{versionName(src.pages.Version()): true}
 	if slices.ContainsFunc(marked, func(v medium.Version) bool { return v.Number != j.Version }) {
@@ -77,24 +77,27 @@ func (r *Runner) copyMarked(ctx context.Context, store *Store, j *job, rec catal
 		if !byRule {
 			continue
 		}
-		switch err := r.sendMarked(ctx, store, j, rec, v.Number, with); {
+		switch err := r.sendMarked(ctx, store, j, rec, v.Number, src.origin, with); {
 		case err == nil:
 			marks = with
 		case ctx.Err() != nil || errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrNoSpace):
 			return nil, err
 		case !errors.As(err, new(finalError)): // An old version that cannot be read must not stop the backups.
-			r.warnOfMarks(ctx, j, fmt.Sprintf("version %d is not copied; the next run retries: %v", v.Number, err))
+			r.warn(ctx, j, fmt.Sprintf("version %d is not copied; the next run retries: %v", v.Number, err))
 		}
 	}
 	return marks, nil
 }
 
-func (r *Runner) sendMarked(ctx context.Context, store *Store, j *job, rec catalog.Medium, number uint64, marks []Mark) error {
+func (r *Runner) sendMarked(ctx context.Context, store *Store, j *job, rec catalog.Medium, number uint64, origin string, marks []Mark) error {
 	src, err := openSource(ctx, r.opts.Media, rec, number)
 	if err != nil {
 		return err
 	}
 	defer src.close()
+	if src.pages.HasParent() {
+		src.origin = origin
+	}
 	// Like a copy by command, it belongs to the series but to no group.
 	_, err = r.send(ctx, store, j, rec, src, func(m *Metadata) {
 		m.ForMark, m.Rule, m.Member.Series, m.Marks = true, j.Rule, j.Group.Series, marks
@@ -102,8 +105,8 @@ func (r *Runner) sendMarked(ctx context.Context, store *Store, j *job, rec catal
 	return err
 }
 
-// warnOfMarks records an event, because nobody sees the notes of a rule's job that succeeds.
-func (r *Runner) warnOfMarks(ctx context.Context, j *job, text string) {
+// warn records an event, because nobody sees the notes of a rule's job that succeeds.
+func (r *Runner) warn(ctx context.Context, j *job, text string) {
 	r.opts.Note(ctx, catalog.Event{Kind: "remote", Level: "warn", Object: j.Name, Text: Describe(j.RemoteJob) + ": " + text})
 }
 
@@ -137,6 +140,9 @@ func (c Copy) NeedsMarks() bool {
 // copiesToRestore returns the copies that a job restores before last.
 func copiesToRestore(copies []Copy, last Copy, j catalog.RemoteJob) []Copy {
 	return filter(earlierCopies(copies, last), func(c Copy) bool {
+		if !j.Versions {
+			return false
+		}
 		return !j.MarkedOnly || slices.ContainsFunc(last.Meta.Marks, func(m Mark) bool { return m.Version == c.Version })
 	})
 }

@@ -14,7 +14,8 @@ import (
 
 // The metadata of a reference are JSON. Fields that are empty are left out, and unknown ones ignored.
 //
-//	format                       1; a reader refuses a higher one
+//	format                       1, or 2 for a hidden copy and for a clone in its parent's family, which
+//	                             releases up to 0.3.0 would take for the parent; a reader refuses a higher one
 //	name, owner                  of the medium when it was copied
 //	dirOwners                    the owner of each directory in the name, from the top
 //	layout                       {kind, size, level, keyspace, imageSize}: "volume", "fs" or "db"; bytes
@@ -54,8 +55,11 @@ import (
 //	time              when its name or that state was found changed
 //	after             the ID of its last copy then; a copy with a higher ID supersedes the label
 
-// metadataFormat is the newest format of Metadata that this program knows.
-const metadataFormat = 1
+// These are the formats of Metadata. They have the same fields.
+const (
+	metadataFormat = 1
+	familyFormat   = 2
+)
 
 // Metadata is what a copy keeps of its medium beside the pages. The store holds it as JSON, and
 // checksums and encrypts it. Fields may be added; a change that an older reader must not ignore
@@ -114,8 +118,8 @@ func parseMetadata(data []byte) (Metadata, error) {
 	var m Metadata
 	err := json.Unmarshal(data, &m)
 	switch {
-	case m.Format > metadataFormat:
-		return Metadata{}, fmt.Errorf("its description has format %d, and this program knows up to %d: %w", m.Format, metadataFormat, atoll.ErrVersion)
+	case m.Format > familyFormat:
+		return Metadata{}, fmt.Errorf("its description has format %d, and this program knows up to %d: %w", m.Format, familyFormat, atoll.ErrVersion)
 	case err != nil || m.Format < 1 || catalog.ValidateName(m.Name) != nil:
 		return Metadata{}, fmt.Errorf("its description cannot be read: %w", atoll.ErrCorrupt)
 	}

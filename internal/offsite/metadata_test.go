@@ -51,7 +51,7 @@ func TestMetadataGolden(t *testing.T) {
 func TestMetadataRefused(t *testing.T) {
 	for text, want := range map[string]error{
 		``: atoll.ErrCorrupt, `{"name":"a"}`: atoll.ErrCorrupt, `{"format":1,"name":"../a"}`: atoll.ErrCorrupt,
-		`{"format":2,"name":["changed"]}`: atoll.ErrVersion,
+		`{"format":3,"name":["changed"]}`: atoll.ErrVersion,
 	} {
 		if _, err := parseMetadata([]byte(text)); !errors.Is(err, want) {
 			t.Errorf("%s: %v, want %v", text, err, want)

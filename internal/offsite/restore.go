@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/remote"
@@ -24,6 +25,12 @@ const saveEvery = 5 * time.Second
 // in the way. Another attempt resumes.
 func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 	rec, err := r.liveMedium(ctx, j)
+	if j.Temporary && errors.Is(err, atoll.ErrNotExist) { // An earlier attempt has got to the end.
+		return nil
+	}
+	if err == nil {
+		err = r.checkParent(j, rec)
+	}
 	if err != nil {
 		return err
 	}
@@ -37,10 +44,13 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 		return err
 	}
 	leftOut := 0
-	if j.Versions {
+	if j.Versions || j.Shared {
 		leftOut, err = r.fillVersions(ctx, store, j, rec, c)
 	} else if settings.Incomplete.Of(rec) != "" { // Otherwise an earlier attempt has filled the medium.
 		err = r.fill(ctx, store, j, rec, c)
+	}
+	if j.Temporary && (err == nil || lostCopy(err)) { // Its clones report what that means for them.
+		return r.removeIncomplete(ctx, j)
 	}
 	if err != nil {
 		return err
@@ -72,13 +82,14 @@ func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Med
 	if err != nil {
 		return err
 	}
-	if err := r.deleteVersions(ctx, rec); err != nil {
+	// The name of a version from an attempt that died in its commit would be in the way.
+	if err := r.deleteVersions(ctx, rec, func(medium.Version) bool { return true }); err != nil {
 		return err
 	}
 	if j.AllowHoles {
 		return r.salvage(ctx, store, j, rec, c, pages)
 	}
-	resumed, err := restorePages(ctx, store, c.ID, pages, remote.RestoreOptions{Progress: j.progress, Resume: j.Position}, func(position string) error {
+	resumed, err := restorePages(ctx, store, "", c.ID, pages, remote.RestoreOptions{Progress: j.progress, Resume: j.Position}, func(position string) error {
 		_, err := r.update(ctx, j.RemoteJob, func(rec *catalog.RemoteJob) { rec.Position = position })
 		return err
 	})
@@ -102,14 +113,14 @@ func restoreMemo(c Copy, remote string) string {
 
 // pageSink is the part of a mediaset.PageWriter that a restore writes to.
 type pageSink interface {
-	remote.Sink
+	remote.ChangeSink
 	Flush(context.Context) error
 	Allocated(context.Context) (int64, error)
 }
 
-// restorePages writes a copy's pages, and has save record positions that are durable. It returns
-// how many bytes it did not have to write again.
-func restorePages(ctx context.Context, store *Store, id string, pages pageSink, o remote.RestoreOptions, save func(position string) error) (int64, error) {
+// restorePages writes a copy's pages, or those that differ from the copy base, and has save record
+// positions that are durable. It returns how many bytes it did not have to write again.
+func restorePages(ctx context.Context, store *Store, base, id string, pages pageSink, o remote.RestoreOptions, save func(position string) error) (int64, error) {
 	var saved time.Time
 	// The position is saved under the job's context, so that another pack's failure does not lose it.
 	o.Reached = func(_ context.Context, position string) error {
@@ -122,7 +133,13 @@ func restorePages(ctx context.Context, store *Store, id string, pages pageSink, 
 		saved = time.Now()
 		return save(position)
 	}
-	result, err := store.Restore(ctx, id, pages, o)
+	restore := func() (remote.RestoreResult, error) {
+		if base != "" {
+			return store.RestoreChanges(ctx, base, id, pages, o)
+		}
+		return store.Restore(ctx, id, pages, o)
+	}
+	result, err := restore()
 	if err != nil || result.Resumed == 0 {
 		return 0, err
 	}
@@ -131,18 +148,17 @@ func restorePages(ctx context.Context, store *Store, id string, pages pageSink, 
 		return result.Resumed, err
 	}
 	o.Resume = ""
-	_, err = store.Restore(ctx, id, pages, o)
+	_, err = restore()
 	return 0, err
 }
 
-// deleteVersions deletes the version of an attempt that died in its commit. Its name would be in the way.
-func (r *Runner) deleteVersions(ctx context.Context, rec catalog.Medium) error {
+func (r *Runner) deleteVersions(ctx context.Context, rec catalog.Medium, selected func(medium.Version) bool) error {
 	o, err := r.opts.Media.Acquire(ctx, rec)
 	if err != nil {
 		return err
 	}
 	defer o.Release()
-	for _, v := range naming.Visible(o.State()) {
+	for _, v := range filter(naming.Visible(o.State()), selected) {
 		if err := o.DeleteProtected(ctx, v.Number); err != nil {
 			return err
 		}
@@ -150,7 +166,7 @@ func (r *Runner) deleteVersions(ctx context.Context, rec catalog.Medium) error {
 	return nil
 }
 
-// removeIncomplete deletes the medium of a restore that was canceled.
+// removeIncomplete deletes the medium of a restore that was canceled or temporary.
 func (r *Runner) removeIncomplete(ctx context.Context, j *job) error {
 	rec, err := r.liveMedium(ctx, j)
 	if err != nil || settings.Incomplete.Of(rec) == "" {

@@ -43,6 +43,8 @@ func (s *crashingSink) WriteAt(_ context.Context, p []byte, off int64) error {
 	return nil
 }
 
+func (*crashingSink) Zero(context.Context, int64, int64) error { return errors.ErrUnsupported }
+
 func (s *crashingSink) Flush(context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,7 +70,7 @@ func TestRestoreAfterCrash(t *testing.T) {
 	}
 	before, crash := &crashingSink{written: map[int64]bool{}}, errors.New("crash")
 	var resume remote.RestoreOptions
-	_, err = restorePages(ctx, store, copied.ID, before, resume, func(position string) error {
+	_, err = restorePages(ctx, store, "", copied.ID, before, resume, func(position string) error {
 		resume.Resume = position
 		return crash
 	})
@@ -80,7 +82,7 @@ func TestRestoreAfterCrash(t *testing.T) {
 		if maps.Copy(after.written, before.flushed); losesPage {
 			delete(after.written, 0)
 		}
-		resumed, err := restorePages(ctx, store, copied.ID, after, resume, func(string) error { return nil })
+		resumed, err := restorePages(ctx, store, "", copied.ID, after, resume, func(string) error { return nil })
 		if err != nil || len(after.written) != size/remote.PageSize || (resumed == 0) != losesPage {
 			t.Errorf("with a lost page: %v; resumed after %d bytes, and has %d pages: %v", losesPage, resumed, len(after.written), err)
 		}

@@ -12,7 +12,7 @@ import (
 
 // resumable reports whether a job is a restore that failed after it had made progress.
 func resumable(j catalog.RemoteJob) bool {
-	return j.Kind == catalog.JobRestore && !j.Active() && j.Error != "" && !j.Cancel && (j.Position != "" || j.Versions)
+	return j.Kind == catalog.JobRestore && !j.Active() && j.Error != "" && !j.Cancel && (j.Position != "" || j.Versions || j.Shared)
 }
 
 // unfinishedRestores returns the IDs of the copies that restores still need, by job. A failed restore
@@ -79,7 +79,8 @@ func (s *Store) copiesToLease(ctx context.Context, j catalog.RemoteJob) ([]strin
 func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.RemoteJob) (catalog.RemoteJob, error) {
 	for id, failed := range cat.State().RemoteJobs {
 		same := failed.Medium == want.Medium && failed.CopyID == want.CopyID && failed.Versions == want.Versions && failed.MarkedOnly == want.MarkedOnly
-		if !same || !failed.Active() && !resumable(failed) {
+		holesOverOtherData := failed.Shared && want.AllowHoles
+		if !same || holesOverOtherData || !failed.Active() && !resumable(failed) {
 			continue
 		}
 		primary := Primary(ctx, cat, want.Medium)
@@ -89,6 +90,9 @@ func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.Remot
 				j.Ended, j.NotBefore, j.Failures = time.Time{}, time.Time{}, 0
 				j.Notes, j.Error, j.ErrorKind, j.Hint = nil, "", "", ""
 				j.AllowHoles, j.Loss = want.AllowHoles, nil
+				if j.Shared {
+					j.Parent, j.NotBefore = "", want.NotBefore
+				}
 			}
 			return nil
 		})

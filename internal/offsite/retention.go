@@ -24,14 +24,16 @@ type retentionPass struct {
 	// leaves their series alone, since it might keep only a damaged group.
 	mayRead bool
 
-	before  *catalog.State // before precedes the listing, which lacks the notes that were stored later.
-	deleted []string       // deleted has the labels of the copies that the pass has deleted.
+	before  *catalog.State   // before precedes the listing, which lacks the notes that were stored later.
+	deleted []string         // deleted has the labels of the copies that the pass has deleted.
+	thinned map[string]bool  // thinned has their sources.
+	pruned  map[string]error // pruned has the outcome for each family.
 	failure error
 }
 
 // run goes on after the failure of a medium, and returns the first.
 func (p *retentionPass) run(ctx context.Context) error {
-	p.before = p.cat.State()
+	p.before, p.thinned, p.pruned = p.cat.State(), map[string]bool{}, map[string]error{}
 	if err := p.thinAll(ctx); err != nil {
 		p.fail(ctx, p.job.Medium, err)
 	}
@@ -48,12 +50,14 @@ func (p *retentionPass) thinAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, h := range list.media {
-		id, state := p.recordOf(h)
-		if err := p.thin(ctx, old[h.source], state); errors.Is(err, atoll.ErrUnreachable) || ctx.Err() != nil {
-			return cmp.Or(err, ctx.Err())
-		} else if err != nil {
-			p.fail(ctx, id, fmt.Errorf("%q: %w", state.Name, err))
+	for _, step := range []func(context.Context, []Copy, catalog.RemoteCopy) error{p.thin, p.prune} {
+		for _, h := range list.media {
+			id, state := p.recordOf(h)
+			if err := step(ctx, old[h.source], state); errors.Is(err, atoll.ErrUnreachable) || ctx.Err() != nil {
+				return cmp.Or(err, ctx.Err())
+			} else if err != nil {
+				p.fail(ctx, id, fmt.Errorf("%q: %w", state.Name, err))
+			}
 		}
 	}
 	return nil
@@ -131,24 +135,33 @@ func (p *retentionPass) learnDamage(ctx context.Context, h history) bool {
 
 // thin deletes the expired copies of one medium, unless they are in use.
 func (p *retentionPass) thin(ctx context.Context, old []Copy, state catalog.RemoteCopy) (err error) {
-	thinned := false
 	for _, c := range old {
 		var leased bool
 		if leased, err = p.store.Leased(ctx, c.ID); err == nil && !leased && c.ID != state.Last.ID && !beingRead(p.cat.State(), c.ID) {
-			thinned, err = true, p.forget(ctx, c)
+			p.thinned[c.Medium], err = true, p.forget(ctx, c)
 		}
 		if err != nil {
 			break
 		}
 	}
-	if !thinned {
-		return err
+	return err
+}
+
+// prune frees the space of a thinned medium, once for each family.
+func (p *retentionPass) prune(ctx context.Context, old []Copy, state catalog.RemoteCopy) error {
+	if len(old) == 0 || !p.thinned[old[0].Medium] {
+		return nil
 	}
-	_, failed := p.store.Prune(ctx, remote.PruneOptions{Medium: old[0].Medium})
+	family := remote.FamilyKey(old[0].ID)
+	failed, done := p.pruned[family]
+	if !done {
+		_, failed = p.store.Prune(ctx, remote.PruneOptions{Medium: old[0].Medium})
+		p.pruned[family] = failed
+	}
 	if state.Damage.Copies > 0 || errors.Is(failed, atoll.ErrCorrupt) {
 		p.recordDamage(ctx, p.store, old[0].Medium)
 	}
-	return cmp.Or(err, failed)
+	return failed
 }
 
 // forget deletes a copy, and logs and counts that.

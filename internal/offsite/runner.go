@@ -201,7 +201,8 @@ func (r *Runner) startable(st *catalog.State) []catalog.RemoteJob {
 
 // dueJobs returns the jobs that a process may start, the oldest first: its own, and those without
 // a living process. Of the copies of one medium to one remote, only the oldest is due. The same
-// holds for the copies that have found one store full, so that those that fit get their turn.
+// holds for the copies that have found one store full, so that those that fit get their turn,
+// and for those that may send the same ancestor's data. A clone's restore waits for its parent's.
 func dueJobs(st *catalog.State, me atoll.UUID, now time.Time) []catalog.RemoteJob {
 	var jobs []catalog.RemoteJob
 	for _, j := range st.RemoteJobs {
@@ -211,11 +212,18 @@ func dueJobs(st *catalog.State, me atoll.UUID, now time.Time) []catalog.RemoteJo
 	}
 	slices.SortFunc(jobs, func(a, b catalog.RemoteJob) int { return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID)) })
 	copying := map[catalog.RemoteCopyKey]bool{}
+	sending := map[catalog.RemoteCopyKey]bool{}
 	full := map[string]bool{}
 	return slices.DeleteFunc(jobs, func(j catalog.RemoteJob) bool {
-		queued := false
+		parent, linked := st.RemoteJobs[j.Parent]
+		queued := linked && parent.Active()
 		if key := (catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}); j.Kind == catalog.JobCopy {
 			queued, copying[key] = copying[key], true
+			stuck := queued || j.Failures >= stuckAfter // It must not stop the backups of other media.
+			for _, key.Medium = range append(slices.Clip(j.Ancestors), j.Medium) {
+				queued = queued || sending[key]
+				sending[key] = sending[key] || !stuck
+			}
 		}
 		if j.FoundFull && !queued {
 			queued, full[j.Remote] = full[j.Remote], true
@@ -350,13 +358,17 @@ func retryable(j catalog.RemoteJob, err error) bool {
 	if err == nil || j.Cancel || errors.As(err, new(finalError)) {
 		return false
 	}
-	transient := []error{atoll.ErrUnreachable, atoll.ErrUnavailable, atoll.ErrTimeout, atoll.ErrBusy, atoll.ErrConflict,
-		atoll.ErrFenced, atoll.ErrClosed, context.DeadlineExceeded, objstore.ErrExpired}
-	passing := slices.ContainsFunc(transient, func(kind error) bool { return errors.Is(err, kind) })
+	passing := isTransient(err)
 	if j.Scheduled || j.FoundFull && errors.Is(err, atoll.ErrNoSpace) {
 		return passing || j.Failures < maxFailures
 	}
 	return passing && j.Failures < maxFailures
+}
+
+func isTransient(err error) bool {
+	transient := []error{atoll.ErrUnreachable, atoll.ErrUnavailable, atoll.ErrTimeout, atoll.ErrBusy, atoll.ErrConflict,
+		atoll.ErrFenced, atoll.ErrClosed, context.DeadlineExceeded, objstore.ErrExpired}
+	return slices.ContainsFunc(transient, func(kind error) bool { return errors.Is(err, kind) })
 }
 
 // finish records how an attempt has ended.

@@ -24,6 +24,11 @@ func TestDueJobs(t *testing.T) {
 		{ID: "orphan", Kind: catalog.JobRestore, Medium: 3, Process: dead},
 		{ID: "full", Kind: catalog.JobCopy, Medium: 4, FoundFull: true},
 		{ID: "behind-full", Kind: catalog.JobCopy, Medium: 5, FoundFull: true},
+		{ID: "behind-parent", Kind: catalog.JobCopy, Medium: 6, Ancestors: []atoll.MediumID{2}},
+		{ID: "stuck", Kind: catalog.JobCopy, Medium: 7, Process: other, Failures: stuckAfter},
+		{ID: "clone", Kind: catalog.JobCopy, Medium: 8, Ancestors: []atoll.MediumID{7}},
+		{ID: "behind-sibling", Kind: catalog.JobCopy, Medium: 9, Ancestors: []atoll.MediumID{7}},
+		{ID: "awaits-parent", Kind: catalog.JobRestore, Medium: 10, Parent: "orphan"},
 		{ID: "paused", Kind: catalog.JobVerify, NotBefore: monday.Add(time.Second)},
 		{ID: "clock-was-ahead", Kind: catalog.JobVerify, NotBefore: monday.Add(time.Hour)},
 	} {
@@ -34,7 +39,7 @@ func TestDueJobs(t *testing.T) {
 	for _, j := range dueJobs(st, me, monday) {
 		ids = append(ids, j.ID)
 	}
-	if got, want := strings.Join(ids, " "), "mine canceled other-remote orphan full clock-was-ahead"; got != want {
+	if got, want := strings.Join(ids, " "), "mine canceled other-remote orphan full clone clock-was-ahead"; got != want {
 		t.Errorf("due: %s, want %s", got, want)
 	}
 }

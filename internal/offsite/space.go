@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
@@ -35,8 +36,17 @@ func (s *Store) sourcesInProgress(st *catalog.State) map[string]bool {
 	sources := map[string]bool{}
 	for _, j := range st.RemoteJobs {
 		if j.Kind == catalog.JobCopy && j.Remote == s.name && j.Active() {
-			sources[sourceName(st.Cluster.ID, j.Medium)] = true
+			maps.Copy(sources, sourcesOfJob(st, j))
 		}
+	}
+	return sources
+}
+
+// sourcesOfJob returns the sources of which a job may store copies.
+func sourcesOfJob(st *catalog.State, j catalog.RemoteJob) map[string]bool {
+	sources := map[string]bool{sourceName(st.Cluster.ID, j.Medium): true}
+	for _, id := range j.Ancestors {
+		sources[sourceName(st.Cluster.ID, id)] = true
 	}
 	return sources
 }
@@ -74,8 +84,9 @@ func (r *Runner) afterFull(ctx context.Context, store *Store, j *job, failure er
 func (r *Runner) freeSpace(ctx context.Context, store *Store, j *job) error {
 	st := r.cat.State()
 	own, copying := sourceName(st.Cluster.ID, j.Medium), store.sourcesInProgress(st)
+	sent := sourcesOfJob(st, st.RemoteJobs[j.ID])
 	sources, err := store.abandonIf(ctx, func(source string) bool {
-		return source == own || clusterOf(source) == clusterOf(own) && !copying[source]
+		return source == own || sent[source] || clusterOf(source) == clusterOf(own) && !copying[source]
 	})
 	sources[own] = true
 	for source := range sources {

@@ -21,16 +21,20 @@ import (
 // propCopy is the property of a version that has the ID of the copy that it was restored from.
 const propCopy = "atoll.copy"
 
+// positionBegun is the position of a job that may have written to its medium, and cannot resume that version.
+const positionBegun = "begun"
+
 // versionRestore is one attempt to restore a medium with its earlier versions. The medium's
 // versions are the record of its progress.
 type versionRestore struct {
 	*Runner
-	store *Store
-	job   *job
-	rec   catalog.Medium
-	base  medium.Version  // base is the last version that was restored, if any.
-	names map[string]bool // names has the version names that are taken.
-	sum   remote.Progress // sum adds up the copies that this attempt has read.
+	store  *Store
+	job    *job
+	rec    catalog.Medium
+	base   medium.Version              // base is the last version that was restored, if any.
+	names  map[string]bool             // names has the version names that are taken.
+	sum    remote.Progress             // sum adds up the copies that this attempt has read.
+	clones map[string][]atoll.MediumID // clones has the media that wait for a version, by the ID of its copy.
 
 	filled  bool // An earlier attempt has completed the medium, and this one only reports what it lacks.
 	leftOut int  // leftOut counts the versions that could not be restored.
@@ -40,6 +44,7 @@ type versionRestore struct {
 // versions it has left out.
 func (r *Runner) fillVersions(ctx context.Context, store *Store, j *job, rec catalog.Medium, last Copy) (int, error) {
 	v := &versionRestore{Runner: r, store: store, job: j, rec: rec, names: map[string]bool{}, filled: settings.Incomplete.Of(rec) == ""}
+	v.clones = map[string][]atoll.MediumID{}
 	err := v.run(ctx, last)
 	if errors.Is(err, mediaset.ErrMoved) {
 		return 0, fmt.Errorf("%v: %w", err, atoll.ErrBusy) // The medium's primary makes the next attempt.
@@ -49,6 +54,10 @@ func (r *Runner) fillVersions(ctx context.Context, store *Store, j *job, rec cat
 
 func (v *versionRestore) run(ctx context.Context, last Copy) error {
 	list, err := v.store.Listing(ctx, last.Medium)
+	if err == nil && len(list.media) == 0 { // The store has lost the marker that leads to a clone's family.
+		list, err = v.store.Listing(ctx, "")
+		list.media = filter(list.media, func(h history) bool { return h.source == last.Medium })
+	}
 	if err != nil {
 		return err
 	}
@@ -56,7 +65,14 @@ func (v *versionRestore) run(ctx context.Context, last Copy) error {
 	if err != nil {
 		return err
 	}
-	earlier, pending := copiesToRestore(list.Copies(), last, v.job.RemoteJob), 0
+	if err := v.beginAsClone(ctx, last.Meta.Layout); err != nil {
+		return err
+	}
+	earlier, err := v.withOrigins(ctx, copiesToRestore(list.Copies(), last, v.job.RemoteJob), last)
+	if err != nil {
+		return err
+	}
+	pending := 0
 	for i, c := range earlier {
 		if restored[c.ID] {
 			pending = i + 1
@@ -69,24 +85,38 @@ func (v *versionRestore) run(ctx context.Context, last Copy) error {
 		case restored[c.ID]:
 			continue
 		case err != nil:
-		case i < pending || v.filled:
+		case i < pending && !c.Hidden || v.filled:
 			err = errors.New("an earlier attempt could not read it")
 		default:
 			if err = v.restoreVersion(ctx, c); err != nil && !lostCopy(err) {
 				return err
 			}
 		}
-		if err != nil {
+		if err != nil && !c.Hidden {
 			v.leftOut++
 			v.job.note("left out the earlier version %s: %v", c.Label(), err)
 		}
 	}
-	if !v.filled {
+	if err := v.restoreLast(ctx, last, restored[last.ID]); err != nil || !v.job.Versions {
+		return err
+	}
+	return v.restoreMarks(ctx, append(earlier, last), last.Meta.Marks)
+}
+
+// restoreLast restores the job's own copy. The clones of earlier versions do not depend on that.
+func (v *versionRestore) restoreLast(ctx context.Context, last Copy, restored bool) error {
+	if err := v.attachClones(ctx); err != nil {
+		return err
+	}
+	if !v.filled && !restored {
 		if err := v.restoreVersion(ctx, last); err != nil {
 			return err
 		}
 	}
-	return v.restoreMarks(ctx, append(earlier, last), last.Meta.Marks)
+	if err := v.attachClones(ctx); err != nil {
+		return err
+	}
+	return v.endAsClone(ctx)
 }
 
 func lostCopy(err error) bool {
@@ -129,7 +159,7 @@ func (v *versionRestore) findRestored(ctx context.Context) (map[string]bool, err
 	}
 	restored := map[string]bool{}
 	for _, version := range naming.Visible(o.State()) {
-		if id := version.Props[propCopy]; id != v.job.CopyID || v.filled {
+		if id := version.Props[propCopy]; id != v.job.CopyID || v.filled || v.job.Temporary {
 			restored[id], v.names[version.Name], v.base = true, true, version
 		} else if err := o.DeleteProtected(ctx, version.Number); err != nil { // An attempt died in its commit.
 			return nil, err
@@ -170,11 +200,14 @@ func (v *versionRestore) restoreVersion(ctx context.Context, c Copy) error {
 }
 
 func (v *versionRestore) write(ctx context.Context, c Copy, base medium.Version) error {
-	// The first version is a full restore, so only that one resumes from a position.
-	position, resume := strings.CutPrefix(v.job.Position, c.ID+" ")
-	if resume = resume && v.base.Number == 0; !resume {
+	prefix := c.ID + " "
+	if v.base.Number != 0 {
+		prefix = fmt.Sprintf("%s/%d ", c.ID, base.Number)
+	}
+	position, resume := strings.CutPrefix(v.job.Position, prefix)
+	if !resume {
 		position = ""
-		if err := v.savePosition(ctx, ""); err != nil {
+		if err := v.savePosition(ctx, positionBegun); err != nil {
 			return err
 		}
 	}
@@ -191,14 +224,13 @@ func (v *versionRestore) write(ctx context.Context, c Copy, base medium.Version)
 		v.sum = remote.Progress{Done: before.Done + p.Done, Total: before.Done + p.Total, Transferred: before.Transferred + p.Transferred}
 		v.job.progress(v.sum)
 	}
-	if base.Number != 0 {
-		err = v.store.RestoreChanges(ctx, base.Props[propCopy], c.ID, pages, progress)
-	} else {
-		save := func(position string) error { return v.savePosition(ctx, c.ID+" "+position) }
-		_, err = restorePages(ctx, v.store, c.ID, pages, remote.RestoreOptions{Progress: progress, Resume: position}, save)
-	}
+	save := func(position string) error { return v.savePosition(ctx, prefix+position) }
+	resumed, err := restorePages(ctx, v.store, base.Props[propCopy], c.ID, pages, remote.RestoreOptions{Progress: progress, Resume: position}, save)
 	if err != nil {
 		return err
+	}
+	if resumed > 0 {
+		v.job.note("resumed after %s", atoll.HumanSize(resumed))
 	}
 	return v.commit(ctx, c, pages)
 }
@@ -216,7 +248,7 @@ func (v *versionRestore) commit(ctx context.Context, c Copy, pages *ingest.PageW
 		opts.Name = c.Meta.VersionName
 	}
 	commit := pages.CommitIntermediate
-	if c.ID == v.job.CopyID {
+	if c.ID == v.job.CopyID && !v.job.Temporary {
 		commit = pages.Commit
 	}
 	version, err := commit(ctx, opts)

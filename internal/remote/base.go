@@ -3,15 +3,23 @@ package remote
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
+	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/remote/objstore"
 )
 
 // survey reads the medium's references, and picks the copy's ID, its base, and what it resumes.
 func (c *copier) survey(ctx context.Context) error {
-	refs, err := c.listRefs(ctx, c.medium.under(refsPrefix))
+	place, err := c.locate(ctx, c.options.Medium)
+	if err != nil {
+		return err
+	}
+	c.medium = place.family
+	refs, err := c.listRefs(ctx, place.under(refsPrefix))
 	if err != nil {
 		return err
 	}
@@ -21,9 +29,12 @@ func (c *copier) survey(ctx context.Context) error {
 	}
 	maps.Copy(damaged, c.found)
 	c.marked = damaged.packs(c.medium)
-	c.id = copyID{c.medium, 1, newSession()}
+	c.id = copyID{c.medium, place.number<<memberShift + 1, newSession()}
 	if len(refs) > 0 {
-		c.id.sequence += refs[len(refs)-1].id.sequence
+		c.id.sequence = refs[len(refs)-1].id.sequence + 1
+	}
+	if c.id.member() != place {
+		return fmt.Errorf("a medium can be copied %d times to one store: %w", 1<<memberShift-1, atoll.ErrTooLarge)
 	}
 	if err := c.findBase(ctx, refs, damaged); err != nil {
 		return err
@@ -32,7 +43,9 @@ func (c *copier) survey(ctx context.Context) error {
 }
 
 // findBase picks the newest copy that is of this version or of one of the bases, and has a sound index.
+// Hidden copies are made in any order of versions, so among those and for those it goes by time.
 func (c *copier) findBase(ctx context.Context, refs []ref, damaged markers) error {
+	distance := func(rec *record) time.Duration { return rec.Time.Sub(c.options.Time).Abs() }
 	newer := 0
 	for _, f := range slices.Backward(refs) {
 		if f.stage != stageCopy {
@@ -42,15 +55,24 @@ func (c *copier) findBase(ctx context.Context, refs []ref, damaged markers) erro
 		if err != nil && !isDamage(err) {
 			return err
 		}
-		if err == nil && !damaged.anyRun(c.medium, rec.Runs) &&
-			(c.sameVersion(rec) || rec.Version != c.options.Version && slices.Contains(c.options.Bases, rec.Version)) {
-			c.base, c.baseNewest = storedCopy{id: f.id, record: rec}, newer == 0 && !damaged[f.id.damage()]
+		found := storedCopy{id: f.id, record: rec}
+		usable := err == nil && !damaged.anyRun(c.medium, rec.Runs) &&
+			(c.sameVersion(rec) || rec.Version != c.options.Version && slices.Contains(c.options.Bases, rec.Version))
+		exact := usable && c.sameVersion(rec) && rec.Hidden == c.options.Hidden
+		if exact || usable && (c.base.record == nil || distance(rec) < distance(c.base.record)) {
+			c.base, c.baseCurrent = found, (newer == 0 || rec.Hidden) && !damaged[f.id.damage()]
 			c.result.Base = rec.Version
+		}
+		if !found.hidden() {
+			newer++
+		}
+		inOrder := usable && !rec.Hidden && !c.options.Hidden
+		if exact || inOrder || newer == candidates || len(c.options.Bases) == 0 {
 			break
 		}
-		if newer++; newer == candidates || len(c.options.Bases) == 0 {
-			break
-		}
+	}
+	if c.base.record == nil && c.options.Origin != "" {
+		return c.buildOnOrigin(ctx, damaged)
 	}
 	return nil
 }
@@ -71,6 +93,10 @@ func (c *copier) findInterrupted(ctx context.Context, refs []ref) error {
 		rec, err := c.getRecord(ctx, f.Name)
 		if err != nil && !isDamage(err) {
 			return err
+		}
+		if err == nil && rec.Hidden != c.options.Hidden { // A parent's and a clone's jobs must not fence each other.
+			c.superseded = c.superseded[:len(c.superseded)-1]
+			continue
 		}
 		if err != nil || !c.sameVersion(rec) {
 			continue
@@ -114,7 +140,7 @@ func (c *copier) checkBase(ctx context.Context) error {
 	}
 	err := c.findLost(ctx, c.medium, c.medium.under(packsPrefix), index, func(id packID) { c.badPacks[id] = true })
 	if errors.Is(err, objstore.ErrArchived) { // The base's index cannot be read, so everything is sent.
-		c.base, c.baseNewest, c.result.Base = storedCopy{}, false, ""
+		c.base, c.baseCurrent, c.result.Base = storedCopy{}, false, ""
 		return nil
 	}
 	if damageOf(err) != nil {

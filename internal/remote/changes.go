@@ -15,43 +15,40 @@ type ChangeSink interface {
 }
 
 // RestoreChanges turns dst into the copy id, and reads only the pages that differ. dst holds base,
-// a copy of the same medium, and has the new size already. ErrCorrupt and ErrNotExist may be about
+// a copy of the same family, and has the new size already. ErrCorrupt and ErrNotExist may be about
 // either copy, so no damage is noted in the store.
-func (r *Remote) RestoreChanges(ctx context.Context, base, id string, dst ChangeSink, progress func(Progress)) error {
+func (r *Remote) RestoreChanges(ctx context.Context, base, id string, dst ChangeSink, o RestoreOptions) (RestoreResult, error) {
 	from, err := r.loadCopy(ctx, base)
 	if err != nil {
-		return err
+		return RestoreResult{}, err
 	}
 	to, err := r.loadCopy(ctx, id)
 	if err != nil {
-		return err
+		return RestoreResult{}, err
 	}
 	if from.id.medium != to.id.medium {
-		return fmt.Errorf("copies %s and %s are of different media: %w", base, id, atoll.ErrInvalid)
+		return RestoreResult{}, fmt.Errorf("copies %s and %s are of unrelated media: %w", base, id, atoll.ErrInvalid)
 	}
-	job, needed := &restorer{Remote: r, from: to, dst: dst, progress: &meter{report: progress}}, usage{}
-	changes := difference(r.readData(ctx, from.id.medium, from.record.Runs), r.readData(ctx, to.id.medium, to.record.Runs))
-	err = changes.each(func(e extent) error {
-		if off := int64(e.page) * PageSize; e.hole() {
-			if off >= to.record.Size {
-				return nil
-			}
-			return dst.Zero(ctx, off, min(e.bytes(), to.record.Size-off))
-		}
-		job.progress.add(Progress{Total: e.bytes()})
-		if needed.add(e); len(needed) < r.batchPacks {
+	job := &restorer{Remote: r, from: to, base: from.record, dst: dst, progress: &meter{report: o.Progress}, reached: o.Reached}
+	err = job.changes(ctx).each(func(e extent) error {
+		off := int64(e.page) * PageSize
+		if !e.hole() || off >= to.record.Size {
 			return nil
 		}
-		defer clear(needed)
-		return job.restorePacks(ctx, needed.sorted())
+		return dst.Zero(ctx, off, min(e.bytes(), to.record.Size-off))
 	})
 	if err == nil {
-		err = job.restorePacks(ctx, needed.sorted())
+		err = job.run(ctx, r.parsePosition(o.Resume))
 	}
 	if err != nil {
-		return fmt.Errorf("restore copy %s: %w", id, err)
+		return RestoreResult{}, fmt.Errorf("restore copy %s: %w", id, err)
 	}
-	return nil
+	return job.result, nil
+}
+
+func (r *restorer) changes(ctx context.Context) cursor {
+	m := r.from.id.medium
+	return difference(r.readData(ctx, m, r.base.Runs), r.readData(ctx, m, r.from.record.Runs))
 }
 
 // difference returns the pages of newer that older does not have in the same slots, and holes for

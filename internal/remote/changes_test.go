@@ -20,7 +20,7 @@ func TestRestoreChanges(t *testing.T) {
 	r, random := create(t, newMemory(), nil).small(), rand.New(rand.NewPCG(3, 4))
 	touched := func(base, id string, want *version) map[uint64]bool {
 		sink := &changeChecker{checker{want: want, seen: map[uint64]bool{}}}
-		check(t, r.RestoreChanges(t.Context(), base, id, sink, nil))
+		must(r.RestoreChanges(t.Context(), base, id, sink, RestoreOptions{}))(t)
 		return sink.seen
 	}
 	v, copies := firstVersion(100), map[string]*version{}

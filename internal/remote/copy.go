@@ -34,7 +34,7 @@ func (r *Remote) Copy(ctx context.Context, src Source, o CopyOptions) (CopyResul
 	for attempt := 1; err == nil; attempt++ {
 		c := &copier{
 			Remote: r, src: src, options: o, found: found,
-			medium: r.sealer.mediumDir(o.Medium), progress: &meter{report: o.Progress},
+			progress: &meter{report: o.Progress},
 		}
 		if err = c.run(ctx); err == nil {
 			return c.result, nil
@@ -78,7 +78,7 @@ type copier struct {
 
 	id            copyID
 	base          storedCopy      // base.record is nil if there is no base.
-	baseNewest    bool            // No complete copy is newer than base.
+	baseCurrent   bool            // base is not known to be damaged, and is hidden or the newest listed copy.
 	marked        map[packID]bool // These packs are marked as damaged.
 	badPacks      map[packID]bool // These packs of base are damaged or lost.
 	resumed       []string        // resumed has the references of interrupted copies of this version.
@@ -102,14 +102,14 @@ func (c *copier) run(ctx context.Context) error {
 			return err
 		}
 	}
-	if rec := c.base.record; c.baseNewest && rec.Version == c.options.Version && len(c.badPacks) == 0 && bytes.Equal(rec.Metadata, c.options.Metadata) {
-		c.result.Copy = rec.describe(c.base.id)
+	if c.baseWillDo() {
+		c.result.Copy = c.base.record.describe(c.base.id)
 		c.discard(ctx, c.superseded...)
 		return nil
 	}
 	rec := &record{
 		Medium: c.options.Medium, Version: c.options.Version, Time: c.options.Time.UTC(), Metadata: c.options.Metadata,
-		Size: c.src.Size(), Sessions: append(slices.Clone(c.sessions), c.id.session),
+		Size: c.src.Size(), Sessions: append(slices.Clone(c.sessions), c.id.session), Origin: c.options.Origin, Hidden: c.options.Hidden,
 	}
 	if c.base.record != nil {
 		rec.Runs = c.base.record.Runs
@@ -137,6 +137,16 @@ func (c *copier) run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// baseWillDo reports whether the base is the very copy that is asked for.
+func (c *copier) baseWillDo() bool {
+	rec, o := c.base.record, c.options
+	if !c.baseCurrent || len(c.badPacks) > 0 {
+		return false
+	}
+	same := rec.Version == o.Version && rec.Origin == o.Origin && rec.Hidden == o.Hidden
+	return same && (rec.Hidden || bytes.Equal(rec.Metadata, o.Metadata))
 }
 
 // begin stores the reference that holds the base and the resumed sessions (rule 2).

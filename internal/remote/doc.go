@@ -4,7 +4,7 @@
 // A copy sends the pages that have changed, in packs, and an index run that says where they are.
 // Its record lists that run over the runs of the copy before; runs of similar size are merged, so
 // there are few. A restore reads the record's runs and then each page once, and needs no other
-// copy. format.go has the layout.
+// copy. A clone's first copy builds on one of its parent in the same way (family.go). format.go has the layout.
 //
 // There are no locks, because not every store has conditional writes, and a lock does not stop a
 // process that was paused. Any operations may run at once, in any processes, and stop anywhere.
@@ -19,7 +19,7 @@
 //     Prune lists data first and references afterwards, and those until two listings agree.
 //  4. Every generation of a pack has all pages that are in use. The last by name is deleted only
 //     with the pack, and the others only after it has been read whole.
-//  5. Prune deletes nothing of a medium while it cannot read one of its references or indexes.
+//  5. Prune deletes nothing of a family while it cannot read one of its references or indexes.
 //  6. Whether objects are encrypted is the caller's choice, never the store's. Each is authenticated
 //     with its name before it is decrypted or parsed.
 package remote

@@ -19,6 +19,13 @@ package remote
 //	                                      whole. CLUSTER is derived from its ID as MEDIUM is
 //	atoll-tmp/…                           what an interrupted write has left
 //
+// A clone's objects are under the MEDIUM of its first ancestor. The first four digits of its SEQUENCE
+// are its MEMBER number, from 1 to 7fff and higher than its parent's. CLONE is derived as MEDIUM is.
+//
+//	claims/MEDIUM/MEMBER-CLONE            a marker: the clone wants that number
+//	clones/CLONE/MEDIUM-MEMBER            a marker: it has got it, since it saw no other claim
+//	labels/MEDIUM/MEMBER-CLONE            the clone's label
+//
 // Every object begins with an envelope. Integers are little-endian.
 //
 //	 0  8  magic "ATOLLRMT"
@@ -41,6 +48,8 @@ package remote
 //	runs                              [{session, number, blocks, extents}], the oldest first
 //	sessions                          of an unfinished copy: those whose objects it holds, besides
 //	                                  the runs of its base
+//	origin                            the ID of a copy of the version that a clone began as
+//	hidden                            the copy only serves as an origin
 //
 // A run is a list of ascending, disjoint extents, cut into blocks of at most 32,768. A page is where
 // the newest run that has it says, and is zeros if none has. An extent is these unsigned varints:

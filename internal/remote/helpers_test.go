@@ -257,6 +257,9 @@ func (v *version) Size() int64 { return int64(v.pages) * PageSize }
 func (v *version) Changes(_ context.Context, since string, fn func(off, n int64, zero bool) bool) error {
 	pages := maps.Clone(v.seeds)
 	var old map[uint64]uint64
+	if since == SinceOrigin { // Clones begin as the first version.
+		since = "v1"
+	}
 	if since != "" {
 		old = v.history[since].seeds
 		maps.Copy(pages, old)

@@ -75,7 +75,7 @@ func (p *pruner) record(ctx context.Context, name string) (*record, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.records[name] = &record{Runs: rec.Runs, Sessions: rec.Sessions}
+	p.records[name] = &record{Runs: rec.Runs, Sessions: rec.Sessions, Origin: rec.Origin, Hidden: rec.Hidden}
 	return rec, nil
 }
 
@@ -86,8 +86,8 @@ func (p *pruner) unreadable(ctx context.Context, f ref, cause error) error {
 	}
 	if d := damageOf(cause); d != nil {
 		_ = p.mark(ctx, d.marker) // The damage is reported in any case.
-		if f.stage == stageBegun {
-			return p.remove(ctx, f.Object) // The unfinished copy could not become a sound one.
+		if f.stage == stageBegun || f.stage == stageCopy && p.records[f.Name].Hidden {
+			return p.remove(ctx, f.Object) // Nobody could restore this copy.
 		}
 	}
 	if f.stage != stageCopy {

@@ -3,20 +3,26 @@ package remote
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // List returns the copies of a medium, or of all for "", each medium's oldest first.
 func (r *Remote) List(ctx context.Context, medium string) ([]Copy, error) {
-	stored, err := r.loadCopies(ctx, r.scope(refsPrefix, medium))
+	place, err := r.locate(ctx, medium)
 	if err != nil {
 		return nil, fmt.Errorf("list copies: %w", err)
 	}
-	damaged, err := r.listMarkers(ctx, r.scope(damagePrefix, medium))
+	stored, err := r.loadCopies(ctx, place.under(refsPrefix))
 	if err != nil {
 		return nil, fmt.Errorf("list copies: %w", err)
 	}
+	damaged, err := r.listMarkers(ctx, place.familyUnder(damagePrefix))
+	if err != nil {
+		return nil, fmt.Errorf("list copies: %w", err)
+	}
+	stored = slices.DeleteFunc(stored, storedCopy.hidden)
 	copies := make([]Copy, len(stored))
 	for i, c := range stored {
 		copies[i] = c.describe(damaged)
@@ -24,7 +30,7 @@ func (r *Remote) List(ctx context.Context, medium string) ([]Copy, error) {
 	return copies, nil
 }
 
-// IDPrefix returns the part before the first "-" in the IDs of a medium's copies.
+// IDPrefix returns the MediumKey of a medium that is not a clone.
 func (r *Remote) IDPrefix(medium string) string { return string(r.sealer.mediumDir(medium)) }
 
 // Stat returns one copy.

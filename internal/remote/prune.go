@@ -50,12 +50,13 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 	if err := p.identify(ctx); err != nil {
 		return err
 	}
-	media := []mediumDir{p.sealer.mediumDir(medium)}
+	place, err := p.locate(ctx, medium)
+	media := []mediumDir{place.family}
 	if medium == "" {
-		var err error
-		if media, err = p.listMedia(ctx); err != nil {
-			return err
-		}
+		media, err = p.listMedia(ctx)
+	}
+	if err != nil {
+		return err
 	}
 	for _, m := range media {
 		p.medium, p.records = m, map[string]*record{}
@@ -70,7 +71,7 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 		}
 	}
 	var old []objstore.Object
-	err := p.store.List(ctx, objstore.TempPrefix, "", func(o objstore.Object) bool {
+	err = p.store.List(ctx, objstore.TempPrefix, "", func(o objstore.Object) bool {
 		if time.Since(o.Modified) > p.grace {
 			old = append(old, o)
 		}
@@ -147,6 +148,10 @@ func (p *pruner) pruneMedium(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	labels, err := p.listMarkers(ctx, p.medium.under(labelsPrefix))
+	if err != nil {
+		return err
+	}
 	held, err := p.pruneIndex(ctx)
 	if err != nil {
 		return err
@@ -155,17 +160,22 @@ func (p *pruner) pruneMedium(ctx context.Context) error {
 	for id := range held.runs {
 		delete(noted, p.medium.runDamage(id))
 	}
+	members := map[member]bool{}
 	for _, f := range held.refs {
 		delete(noted, f.id.damage())
+		members[f.id.member()] = true
 	}
 	unused := slices.Collect(maps.Keys(noted))
-	if len(held.refs) == 0 {
-		unused = append(unused, p.medium.labelName())
+	for name := range labels {
+		place, _, ok := parseLabelName(name)
+		if ok && !members[place] {
+			unused = append(unused, name)
+		}
 	}
 	return forEach(ctx, smallRequests, unused, p.store.Delete)
 }
 
-// expire gives up the unfinished copies that have sent nothing for the grace period.
+// expire gives up the unfinished copies that have sent nothing for the grace period, and unused origins.
 func (p *pruner) expire(ctx context.Context) error {
 	refs, err := p.listRefs(ctx, p.medium.under(refsPrefix))
 	if err != nil {
@@ -193,7 +203,7 @@ func (p *pruner) expire(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return p.expireOrigins(ctx, refs)
 }
 
 // removeIfOlder deletes o if the newest object of its writer is older than age.

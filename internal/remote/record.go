@@ -26,6 +26,8 @@ type record struct {
 	Finished time.Time `json:"finished,omitzero"`
 	Runs     []run     `json:"runs,omitempty"`
 	Sessions []uint64  `json:"sessions,omitempty"`
+	Origin   string    `json:"origin,omitempty"`
+	Hidden   bool      `json:"hidden,omitempty"`
 }
 
 func decodeRecord(body []byte) (*record, error) {
@@ -41,7 +43,7 @@ func validSize(size int64) bool { return size >= 0 && size <= MaxSize && size%Pa
 func (rec *record) describe(id copyID) Copy {
 	return Copy{
 		ID:          id.String(),
-		Description: Description{rec.Medium, rec.Version, rec.Time, rec.Metadata},
+		Description: Description{rec.Medium, rec.Version, rec.Time, rec.Metadata, rec.Origin, rec.Hidden},
 		Size:        rec.Size, Sent: rec.Sent, Finished: rec.Finished,
 	}
 }
@@ -81,20 +83,14 @@ func (r *Remote) listRefs(ctx context.Context, prefix string) ([]ref, error) {
 	return refs, err
 }
 
-// scope returns the prefix of one medium's objects, or of all for "".
-func (r *Remote) scope(prefix, medium string) string {
-	if medium == "" {
-		return prefix
-	}
-	return r.sealer.mediumDir(medium).under(prefix)
-}
-
 // storedCopy is a complete copy, with its record unless that is unreadable.
 type storedCopy struct {
 	id     copyID
 	record *record
 	err    error // err says why there is no record.
 }
+
+func (c storedCopy) hidden() bool { return c.record != nil && c.record.Hidden }
 
 func (c storedCopy) describe(damaged markers) Copy {
 	if c.record == nil {

@@ -47,6 +47,7 @@ func (r *Remote) parsePosition(position string) int {
 type restorer struct {
 	*Remote
 	from     storedCopy
+	base     *record // base is what dst holds at first, or nil.
 	dst      Sink
 	progress *meter
 	reached  func(context.Context, string) error
@@ -61,6 +62,9 @@ type restorer struct {
 func (r *restorer) index(ctx context.Context) cursor {
 	if r.salvager != nil {
 		return r.salvager.index(ctx).filter(func(e *extent) bool { return !e.unsent() })
+	}
+	if r.base != nil {
+		return r.changes(ctx).withoutHoles()
 	}
 	return r.readData(ctx, r.from.id.medium, r.from.record.Runs)
 }

@@ -28,7 +28,7 @@ type Source interface {
 	// Size returns its size in bytes, a multiple of PageSize.
 	Size() int64
 	// Changes reports the ranges within Size that may differ from version since, which is one of
-	// CopyOptions.Bases, or "" for a medium of zeros. They are whole pages, ascending and
+	// CopyOptions.Bases, SinceOrigin, or "" for a medium of zeros. They are whole pages, ascending and
 	// disjoint; zero means that the range is a hole now. It stops when fn returns false. fn
 	// blocks while earlier ranges are read and sent.
 	Changes(ctx context.Context, since string, fn func(off, n int64, zero bool) bool) error
@@ -47,7 +47,7 @@ type Sink interface {
 // Description says what a copy is a copy of. An encrypted store reveals none of it.
 type Description struct {
 	// Medium identifies the medium among all that any cluster copies to this store, and stays
-	// when the medium is renamed. Copies share data, and are retained, within one Medium.
+	// when the medium is renamed. Copies are retained within one Medium, and share data within its family.
 	Medium string
 	// Version identifies the contents within Medium: equal strings must mean equal bytes, forever.
 	Version string
@@ -55,11 +55,16 @@ type Description struct {
 	Time time.Time
 	// Metadata is the caller's own, such as the medium's name, kind and settings.
 	Metadata []byte
+	// Origin, if set, is the ID of a copy of the version that Medium was cloned from. It is the base
+	// of a copy that has no other, once Medium has joined its family.
+	Origin string
+	// Hidden marks a copy that only serves as an Origin. It is not listed, and Prune removes it once no copy names it.
+	Hidden bool
 }
 
 // Copy is a complete version in the store.
 type Copy struct {
-	// ID names the copy within the store. The part before the first "-" stands for the medium, whose
+	// ID names the copy within the store. Its MediumKey stands for the medium, whose
 	// IDs ascend in the order in which its copies began.
 	ID string
 	Description
@@ -154,7 +159,7 @@ type VerifyResult struct {
 
 // PruneOptions configure Remote.Prune.
 type PruneOptions struct {
-	// Medium selects one medium. The default is all.
+	// Medium selects the family of one medium. The default is all.
 	Medium string
 	// Grace is how long an unfinished copy may send nothing before it is given up and its data
 	// removed. If it is still running then, it fails.

@@ -19,17 +19,8 @@ const maxProblems = 100
 // sound again are removed. If copies only need archived objects, it returns the result and
 // objstore.ErrArchived. That is not noted as damage, because retention deletes damaged copies.
 func (r *Remote) Verify(ctx context.Context, o VerifyOptions) (VerifyResult, error) {
-	var copies []storedCopy
-	var err error
-	if o.ID == "" {
-		copies, err = r.loadCopies(ctx, r.scope(refsPrefix, o.Medium))
-	} else {
-		copies = make([]storedCopy, 1)
-		if copies[0], err = r.loadCopy(ctx, o.ID); errors.Is(err, atoll.ErrCorrupt) {
-			err = nil
-		}
-	}
 	v := &verifier{Remote: r, options: o, progress: &meter{report: o.Progress}}
+	copies, err := v.selected(ctx)
 	for err == nil && len(copies) > 0 {
 		n := 1
 		for n < len(copies) && copies[n].id.medium == copies[0].id.medium {
@@ -55,6 +46,29 @@ func (r *Remote) Verify(ctx context.Context, o VerifyOptions) (VerifyResult, err
 	return v.result, err
 }
 
+// selected reads the copies that the options select.
+func (v *verifier) selected(ctx context.Context) ([]storedCopy, error) {
+	if v.options.ID != "" {
+		v.partial = true
+		c, err := v.loadCopy(ctx, v.options.ID)
+		if errors.Is(err, atoll.ErrCorrupt) {
+			err = nil
+		}
+		return []storedCopy{c}, err
+	}
+	place, err := v.locate(ctx, v.options.Medium)
+	if err != nil {
+		return nil, err
+	}
+	refs, err := v.listCopies(ctx, place.familyUnder(refsPrefix))
+	if err != nil {
+		return nil, err
+	}
+	own := slices.DeleteFunc(refs, func(f ref) bool { return v.options.Medium != "" && f.id.member() != place })
+	v.partial = len(own) < len(refs)
+	return v.readCopies(ctx, own)
+}
+
 // noteCopies notes every copy of a medium that needs a lost or noted pack, so that retention does
 // not count it. The note on the pack alone does not tell which those are.
 func (r *Remote) noteCopies(ctx context.Context, m mediumDir) error {
@@ -73,6 +87,7 @@ type verifier struct {
 	*Remote
 	options        VerifyOptions
 	damageOnly     bool // damageOnly saves the request for each archived pack.
+	partial        bool // Some copies of the family are not checked.
 	progress       *meter
 	result         VerifyResult
 	damagedCopies  int
@@ -130,8 +145,7 @@ func (v *verifier) verifyMedium(ctx context.Context, m mediumDir, copies []store
 		if archived && len(problems) == 0 {
 			described := c.describe(v.noted)
 			described.Archived = true
-			v.result.Copies = append(v.result.Copies, described)
-			v.archivedCopies++
+			v.count(described)
 		} else if err := v.conclude(ctx, c, problems, badIndex[c.id]); err != nil {
 			return err
 		}
@@ -176,11 +190,24 @@ func (v *verifier) checkPacks(ctx context.Context, b *packBatch, packs []*packUs
 			v.badPacks[use.pack.packID] = d
 			return nil
 		}
-		if err == nil && v.noted[marker] && v.options.ID == "" { // Other copies may need other pages of it.
+		if err == nil && v.noted[marker] && !v.partial { // Other copies may need other pages of it.
 			v.sound = append(v.sound, marker)
 		}
 		return err
 	})
+}
+
+// count adds a copy to the result. The damage of a hidden one is only noted, so that it gets replaced.
+func (v *verifier) count(c Copy) {
+	switch {
+	case c.Hidden:
+		return
+	case c.Archived:
+		v.archivedCopies++
+	case c.Damaged:
+		v.damagedCopies++
+	}
+	v.result.Copies = append(v.result.Copies, c)
 }
 
 func (v *verifier) addProblem(text string) {
@@ -225,7 +252,7 @@ func (v *verifier) conclude(ctx context.Context, c storedCopy, problems []*damag
 				delete(v.noted, name)
 			}
 		}
-		v.result.Copies = append(v.result.Copies, described)
+		v.count(described)
 		return nil
 	}
 	there, err := v.exists(ctx, c.id.name(stageCopy))
@@ -236,8 +263,7 @@ func (v *verifier) conclude(ctx context.Context, c storedCopy, problems []*damag
 		return err
 	}
 	described.Damaged = true
-	v.result.Copies = append(v.result.Copies, described)
-	v.damagedCopies++
+	v.count(described)
 	var names []string
 	for _, d := range problems {
 		if !v.reported[d.marker] {

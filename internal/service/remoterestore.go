@@ -53,8 +53,9 @@ func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromR
 		out.Tasks = append(out.Tasks, jobTask(j))
 	}
 	var leaseErr error
+	families := offsite.NewFamilies(store, b.cat, plan.Copies)
 	for _, c := range plan.Copies {
-		id, err := b.startRestore(ctx, q, c, out)
+		id, err := b.startRestore(ctx, q, c, families, out)
 		if err == nil && q.All && c.Location.Deleted {
 			out.Notes = append(out.Notes, fmt.Sprintf("%s had been deleted, and is restored from %s", c.Location.Name, c.Label()))
 		}
@@ -66,6 +67,14 @@ func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromR
 		case c.Meta.Scheduled && leaseErr == nil:
 			leaseErr = store.Lease(ctx, c.ID, uint64(id)) // The leader renews and releases the lease.
 		}
+	}
+	err = families.Link(ctx, func(parent offsite.Copy) {
+		if _, err := b.startRestore(ctx, q, parent, families, out); err != nil {
+			out.Notes = append(out.Notes, fmt.Sprintf("the clones of %s are restored in full: %v", parent.Meta.Name, err))
+		}
+	})
+	if err != nil {
+		return nil, err
 	}
 	if leaseErr != nil {
 		out.Notes = append(out.Notes, fmt.Sprintf("another cluster's retention may delete a copy during its restore: store a lease: %v", leaseErr))
@@ -239,14 +248,21 @@ func (b *Backend) checkRestoreTarget(ctx context.Context, name, owner string) (a
 	return 0, api.WithHint(fmt.Errorf("%s: %w", naming.Called(rec), atoll.ErrExist), "a restore never overwrites; choose another name with --as")
 }
 
-// versionsToRestore says whether a restore brings earlier versions, and whether only the marked ones.
-func (b *Backend) versionsToRestore(q *atollv1.RestoreFromRemoteRequest, c offsite.Copy) (versions, markedOnly bool) {
-	markedOnly = q.All && !q.Versions && c.NeedsMarks() && b.cat.State().Cluster.Level >= catalog.LevelRules
-	return q.Versions || markedOnly, markedOnly
+// restoreJob returns the job that fills a medium from a copy.
+func (b *Backend) restoreJob(q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, rec catalog.Medium, families *offsite.Families) catalog.RemoteJob {
+	markedOnly := q.All && !q.Versions && c.NeedsMarks() && b.cat.State().Cluster.Level >= catalog.LevelRules
+	j := catalog.RemoteJob{
+		Kind: catalog.JobRestore, Remote: q.Remote, Medium: rec.ID, Name: rec.Name, Version: c.Meta.Version, CopyID: c.ID, Rate: q.Rate, Total: c.Meta.Used,
+		AllowHoles: q.AllowHoles, Versions: q.Versions && !c.Hidden || markedOnly, MarkedOnly: markedOnly,
+	}
+	if q.NewName == "" { // A temporary parent would get that name too.
+		families.Prepare(&j, c)
+	}
+	return j
 }
 
 // startRestore creates the medium for a copy, and adds the task that fills it to out.
-func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, out *atollv1.RemoteTasks) (atoll.MediumID, error) {
+func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, families *offsite.Families, out *atollv1.RemoteTasks) (atoll.MediumID, error) {
 	m := catalog.Medium{Name: cmp.Or(q.NewName, c.Location.Name), RestoredFrom: c.Medium, RestoredCopy: c.ID}
 	notes, err := b.restoreAccess(ctx, q, c, &m)
 	if err != nil {
@@ -254,7 +270,7 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	}
 	abandoned, err := b.checkRestoreTarget(ctx, m.Name, m.Owner)
 	if err == nil && abandoned != 0 {
-		if resumed, err := b.resumeRestore(ctx, q, c, abandoned, out); resumed || err != nil {
+		if resumed, err := b.resumeRestore(ctx, q, c, abandoned, families, out); resumed || err != nil {
 			return abandoned, err
 		}
 		_, err = b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: m.Name, Id: abandoned.String(), Now: true})
@@ -290,14 +306,11 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	if err != nil {
 		return 0, naming.Named(naming.Taken("restore "+naming.KindName(m.Kind), m.Name, err), m)
 	}
-	versions, markedOnly := b.versionsToRestore(q, c)
-	started, err := b.startJobs(ctx, catalog.RemoteJob{
-		Kind: catalog.JobRestore, Remote: q.Remote, Medium: rec.ID, Name: rec.Name, Version: c.Meta.Version, CopyID: c.ID, Rate: q.Rate, Total: c.Meta.Used,
-		AllowHoles: q.AllowHoles, Versions: versions, MarkedOnly: markedOnly,
-	})
+	j, err := b.cat.AddRemoteJob(ctx, b.restoreJob(q, c, rec, families))
 	if err != nil {
 		return 0, err
 	}
-	out.Tasks, out.Notes = append(out.Tasks, started.Tasks...), append(out.Notes, notes...)
+	families.Add(j, c)
+	out.Tasks, out.Notes = append(out.Tasks, jobTask(j)), append(out.Notes, notes...)
 	return rec.ID, nil
 }

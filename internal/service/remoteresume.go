@@ -5,13 +5,12 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/offsite"
 )
 
 // resumeRestore continues the failed restore of an incomplete medium, and adds its task to out. It
 // reports false if there is none, or if q asks for another copy or redundancy.
-func (b *Backend) resumeRestore(ctx context.Context, q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, id atoll.MediumID, out *atollv1.RemoteTasks) (bool, error) {
+func (b *Backend) resumeRestore(ctx context.Context, q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, id atoll.MediumID, families *offsite.Families, out *atollv1.RemoteTasks) (bool, error) {
 	rec, err := b.cat.Medium(ctx, id)
 	if err != nil {
 		return false, err
@@ -21,13 +20,11 @@ func (b *Backend) resumeRestore(ctx context.Context, q *atollv1.RestoreFromRemot
 			return false, err
 		}
 	}
-	versions, markedOnly := b.versionsToRestore(q, c)
-	j, err := offsite.ResumeRestore(ctx, b.cat, catalog.RemoteJob{
-		Remote: q.Remote, Medium: id, Name: rec.Name, CopyID: c.ID, Rate: q.Rate, AllowHoles: q.AllowHoles, Versions: versions, MarkedOnly: markedOnly,
-	})
+	j, err := offsite.ResumeRestore(ctx, b.cat, b.restoreJob(q, c, rec, families))
 	if err != nil {
 		return false, unlessMissing(err)
 	}
+	families.Add(j, c)
 	out.Tasks = append(out.Tasks, jobTask(j))
 	return true, nil
 }

@@ -59,6 +59,12 @@ func (v *Volume) diff(ctx context.Context, from, to uint64, off, n int64, fn fun
 	if to == 0 {
 		out.dirty = v.wb.list(span(off, n))
 	}
+	return diffMaps(ctx, a, b, out)
+}
+
+// diffMaps reports to out the pages of its range in which b differs from a.
+func diffMaps(ctx context.Context, a, b source, out extents) error {
+	off, n := out.off, out.end-out.off
 	w := walk{
 		a: b, others: []source{a}, from: uint32(span(off, n).from >> leafBits), to: uint32((span(off, n).to-1)>>leafBits) + 1,
 		pages: func(li uint32, now *[fan]atoll.Location, was [][fan]atoll.Location) error {
