@@ -171,13 +171,13 @@ func fullWithUnfinished(s *server, store string, fill func()) {
 	wantSameVolume(s, "again", s, "small")
 }
 
-// awaitNewPeriod returns a retention rule whose present period has begun during the call.
+// awaitNewPeriod returns the interval of a retention rule whose present period has begun during the call.
 func awaitNewPeriod(t *testing.T) string {
 	for start := time.Now().Unix() + 1; ; start++ {
 		for seconds := int64(60); seconds < 1e6; seconds++ {
 			if start%seconds == 0 {
 				eventually(t, "the period begins", func() bool { return time.Now().Unix() >= start })
-				return fmt.Sprintf("every=%ds:5", seconds)
+				return fmt.Sprintf("every=%ds", seconds)
 			}
 		}
 	}
@@ -185,18 +185,20 @@ func awaitNewPeriod(t *testing.T) string {
 
 func fullByRetention(s *server, store string, fill func()) {
 	s.create("data", "1M")
+	var period string
 	for i := range 2 {
 		if s.writeVolume("data", 0, markedData(byte(5+i), 1<<20)); i == 0 {
 			s.atoll("schedule", "data", longRule(0))
 		}
-		s.atoll("remote", "schedule", "vault", "data", "--keep", awaitNewPeriod(s.t))
+		period = awaitNewPeriod(s.t)
+		s.atoll("remote", "schedule", "vault", "data", "--keep", period+":5")
 		s.atoll("schedule", "data", longRule(i))
 		eventually(s.t, fmt.Sprint("scheduled copy ", i+1), func() bool {
 			return s.copyState("vault", "data").Version == i+1 && !strings.Contains(s.atoll("task", "ls"), "data@")
 		})
 	}
 	fill()
-	s.atoll("remote", "schedule", "vault", "data", "--keep", "daily=1")
+	s.atoll("remote", "schedule", "vault", "data", "--keep", period+":1")
 	eventually(s.t, "retention frees space", func() bool {
 		var stat unix.Statfs_t
 		must(s.t, unix.Statfs(store, &stat))

@@ -90,10 +90,11 @@ func sharedRetention(production, drill *server, store string) {
 	t, version := production.t, 0
 	production.create("data", "16M")
 	production.writeVolume("data", 0, markedData(5, 16<<20))
+	production.atoll("schedule", "data", longRule(0))
 	copyNext := func(wantCopies int) {
 		t.Helper()
+		production.atoll("remote", "schedule", "vault", "data", "--keep", awaitNewPeriod(t)+":1")
 		production.atoll("schedule", "data", longRule(version))
-		production.atoll("remote", "schedule", "vault", "data")
 		version++
 		eventually(t, "a scheduled copy, and the end of its task", func() bool {
 			return production.copyState("vault", "data").Version == version && !strings.Contains(production.atoll("task", "ls"), "copy data@")
@@ -156,4 +157,17 @@ func TestRemoteSharedWithRelease(t *testing.T) {
 	current.atoll("remote", "restore", "vault", "--all")
 	wantSameVolume(released, "vm/current", current, "renamed")
 	wantSameVolume(current, "vm/released", released, "vm/released")
+
+	// The release's prune keeps what only a clone needs, and its restore does not take the clone for the parent.
+	current.atoll("clone", "renamed", "clone")
+	current.atoll("remote", "copy", "vault", "clone")
+	current.atoll("remote", "rule", "rm", "nightly")
+	current.atoll("remote", "forget", "vault", "vm/current", "--yes")
+	released.atoll("remote", "prune", "vault")
+	said := released.try("remote", "restore", "vault", "--all")
+	if said.code == 0 || !strings.Contains(said.out+said.err, "format 2") {
+		t.Errorf("the release's restore: %+v", said)
+	}
+	current.atoll("remote", "restore", "vault", "clone", "--as", "again")
+	wantSameVolume(current, "again", current, "clone")
 }

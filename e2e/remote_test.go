@@ -357,6 +357,8 @@ func remoteRetention(s *server, dir, key string) {
 	s.atoll("remote", "schedule", "nightly", "data")
 	eventually(t, "the first scheduled copy", func() bool { return s.copyState("nightly", "data").Version == 1 })
 
+	s.atoll("remote", "schedule", "nightly", "data", "--keep", awaitNewPeriod(t)+":1")
+
 	// The directory is unmounted. The schedule would delete version 1, but the next copy needs it.
 	if err := os.Rename(store, store+".away"); err != nil {
 		t.Fatal(err)

@@ -97,6 +97,17 @@ func TestExtraVersionOfScheduleDisplacesNoCopy(t *testing.T) {
 	}
 }
 
+func TestReplacedScheduleDisplacesNoCopy(t *testing.T) {
+	for _, schedule := range []string{"weekly=4", "hourly=24", "daily=7,hourly=24", ""} {
+		copies := []Copy{stored("m", "a", 1, 0, "s"), stored("m", "a", 2, 24, "s"), stored("m", "a", 3, 33.5, "s")}
+		copies[0].Meta.Schedule, copies[1].Meta.Schedule, copies[2].Meta.Schedule = "daily=7", "daily=7", schedule
+		got := labels(expired([]settings.Rule{{Name: "daily", Keep: 30}}, copies))
+		if got != "" {
+			t.Errorf("%q: expired %q", schedule, got)
+		}
+	}
+}
+
 func TestCopiesOfDeletedMediaAgeOut(t *testing.T) {
 	v, ctx := newVault(t, "live", "trashed", "purged"), t.Context()
 	v.runAt(1, "live", "trashed", "purged")

@@ -276,7 +276,7 @@ func withoutExtraRuns(rules []settings.Rule, copies []Copy) (due []Copy) {
 }
 
 // wasDue reports whether a period has begun between two copies. Without a remote's rule, the medium's own schedule
-// has made the version, so its periods count too, and so does the start of a schedule that has no part of the old one.
+// has made the version, so the periods count too of the parts that it had both times. If neither is known, the copy was due.
 func wasDue(rules []settings.Rule, c, previous Copy) bool {
 	beginsPeriod := func(r settings.Rule) bool { return !r.Period(c.Time).Equal(r.Period(previous.Time)) }
 	if slices.ContainsFunc(rules, beginsPeriod) {
@@ -287,10 +287,10 @@ func wasDue(rules []settings.Rule, c, previous Copy) bool {
 	}
 	own, _ := settings.ParseSchedule(c.Meta.Schedule) // A bad schedule has no parts.
 	old, _ := settings.ParseSchedule(previous.Meta.Schedule)
-	continued := slices.ContainsFunc(own, func(r settings.Rule) bool {
+	continued := filter(own, func(r settings.Rule) bool {
 		return slices.ContainsFunc(old, func(o settings.Rule) bool { return o.Name == r.Name })
 	})
-	return !continued || slices.ContainsFunc(own, beginsPeriod)
+	return len(own)+len(old) == 0 || slices.ContainsFunc(continued, beginsPeriod)
 }
 
 // keptBy returns the last copy of each period, for as many periods with a copy as a rule says, so
