@@ -12,6 +12,8 @@ import (
 	"github.com/atollstore/atoll/internal/remote/objstore"
 )
 
+const drillTemplateSize = 4 << 20
+
 // drillApps is what the drill's cluster has besides its three busy media: a bucket with its client, a
 // template with clones, a purged medium and a setting.
 type drillApps struct {
@@ -33,8 +35,8 @@ func startDrillApps(s *server, endpoint string, store objstore.Config, keyFile s
 	s.create("app", "1M")
 	s.atoll("remote", "copy", "vault", "app")
 	s.atoll("rm", "app", "--now", "--yes")
-	s.create("app/golden", "1M")
-	s.writeVolume("app/golden", 0, markedData(1, 64<<10))
+	s.create("app/golden", "4M")
+	s.writeVolume("app/golden", 0, markedData(1, drillTemplateSize))
 	s.atoll("volume", "backup", "app/golden@v1")
 	s.atoll("release", "app/golden@v1")
 	for _, name := range []string{"app/one", "app/two"} {
@@ -49,10 +51,13 @@ func startDrillApps(s *server, endpoint string, store objstore.Config, keyFile s
 	s.atoll("remote", "copy", "vault", "scratch")
 	s.atoll("rm", "scratch", "--now", "--yes")
 
+	before, _ := storeContents(t, store, "")
 	s.atoll("remote", "rule", "set", "apps", "vault", "app", "site", "--keep", "daily=7")
 	for _, name := range []string{"site", "app/golden", "app/one", "app/two"} {
 		eventually(t, name+" is copied", func() bool { return s.copyState("vault", name).Version > 0 })
 	}
+	after, _ := storeContents(t, store, "")
+	wantTemplateOnce(s, "the store", after-before)
 	s.atoll("config", "set", "repair-after", "2h")
 	text, err := os.ReadFile(keyFile)
 	must(t, err)
@@ -60,6 +65,13 @@ func startDrillApps(s *server, endpoint string, store objstore.Config, keyFile s
 	must(t, err)
 	awaitDescription(t, store, remote.Options{Key: key}, "repair-after") // The leader stores the labels first.
 	return a
+}
+
+func wantTemplateOnce(s *server, where string, bytes int64) {
+	s.t.Logf("a template of %d bytes and two clones take %d in %s", drillTemplateSize, bytes, where)
+	if bytes < drillTemplateSize/2 || bytes > drillTemplateSize*3/2 {
+		s.t.Errorf("%s does not hold the template once", where)
+	}
 }
 
 func (a *drillApps) put(s *server, key string) {
@@ -84,6 +96,14 @@ func (a *drillApps) verify(s *server) {
 			t.Errorf("%s has the contents %s, want %s", name, got, want)
 		}
 	}
+	var written int64
+	for _, name := range []string{"app/golden", "app/one", "app/two"} {
+		var info struct{ LogBytes int64 }
+		s.ask(&info, "info", name)
+		written += info.LogBytes
+	}
+	wantTemplateOnce(s, "the restored cluster", written)
+	s.mentions("app/golden@", "info", "app/two")
 	s.refuses(3, "scratch", "info", "scratch")
 	s.mentions("2h", "config", "show")
 }
