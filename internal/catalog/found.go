@@ -182,6 +182,9 @@ func (c *Catalog) putFoundMedium(ctx context.Context, m Medium) (Medium, error) 
 			return Medium{}, err
 		}
 	}
+	if err == nil && old.Parent == nil && m.Parent != nil && old.State != MediumDeleting {
+		old, err = c.putFoundParent(ctx, old, m)
+	}
 	if err == nil {
 		old.Owner, old.Size, old.Policy, old.Props = m.Owner, m.Size, m.Policy, m.Props
 		old.FormerCodes = m.FormerCodes

@@ -66,3 +66,21 @@ func (c *Catalog) trySetParent(ctx context.Context, id atoll.MediumID, from Pare
 	_, ok, err := c.commit(ctx, w, t)
 	return ok, err
 }
+
+// putFoundParent gives the record from a backup the parent that SetParent has given the medium since.
+func (c *Catalog) putFoundParent(ctx context.Context, old, found Medium) (Medium, error) {
+	ctx, done := bound(ctx)
+	defer done()
+	old.Parent, old.Ancestors, old.Plaintext = found.Parent, found.Ancestors, found.Plaintext
+	w, key := c.mark(), recordKey(old.ID)
+	res, ok, err := c.commit(ctx, w, Txn{
+		If:   []Cmp{{Key: key, Rev: old.Rev}},
+		Then: []Op{{Key: key, Value: encode(w, old)}, {Key: clonePinKey(*old.Parent, old.ID), Value: encode(w, nil)}},
+		Read: []string{key},
+	})
+	if err == nil && !ok {
+		err = fmt.Errorf("record the parent of %q: %w", old.Name, atoll.ErrConflict)
+	}
+	old.Rev = res.Rev
+	return old, err
+}

@@ -143,8 +143,8 @@ func (f *finder) find(ctx context.Context, base atoll.Ordinal) (Found, error) {
 			return Found{}, err
 		}
 	}
-	if f.rec != nil && base == 0 {
-		base = f.rec.Medium.Base()
+	if f.rec != nil { // It may have become a clone since the backup.
+		base = max(base, f.rec.Medium.Base())
 	}
 	out := Found{Head: catalog.Head{Medium: f.id, Epoch: f.epoch + skipEpochs, Next: f.next}, Sets: slices.Collect(maps.Values(f.sets)), Roster: f.roster}
 	from := max(base, 1)

@@ -110,7 +110,8 @@ func (r *Runner) checkParent(j *job, rec catalog.Medium) error {
 
 // beginAsClone makes what an unwritten clone has inherited its first version, and so the base of the next.
 func (v *versionRestore) beginAsClone(ctx context.Context, layout ingest.Layout) error {
-	if v.rec.Parent == nil || v.base.Number != 0 || v.job.Position != "" {
+	written := v.filled || v.base.Number != 0 || v.job.Position != ""
+	if v.rec.Parent == nil || written {
 		return nil
 	}
 	if !v.opts.Media.CloseID(ctx, v.rec.ID) { // It may have been open since before it got its parent.
