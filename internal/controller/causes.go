@@ -402,10 +402,12 @@ func (t *tree) causeOf(code string) *Cause {
 		return cmp.Or(with("replicas-not-spread"), anyOutage)
 	case "data-unreadable", "shards-unreadable":
 		return cmp.Or(outage(func(set catalog.Copyset) bool { return readableMembers(t.st, set) < needs(t.st, set) }), with("data-lost"))
-	case "no-writes", "too-few-nodes", "too-few-for-code", "below-min-replicas":
-		return cmp.Or(anyOutage, with(nodeReadOnly.code, nodeFull.code), with(nodeDraining.code))
+	case "no-writes", "too-few-nodes":
+		return cmp.Or(anyOutage, with(nodeReadOnly.code, nodeFull.code), with(nodeDraining.code), with("class-missing"))
+	case "too-few-for-code", "below-min-replicas":
+		return cmp.Or(t.causeOf("too-few-nodes"), with("no-writes", "too-few-nodes"))
 	case "replicas-missing":
-		return cmp.Or(outage(func(catalog.Copyset) bool { return true }), anyOutage, with("repair-stalled"), with(nodeReadOnly.code, "no-writes", "too-few-nodes"), with("data-lost"))
+		return cmp.Or(outage(func(catalog.Copyset) bool { return true }), anyOutage, with("repair-stalled"), with(nodeReadOnly.code, "no-writes", "too-few-nodes"), with("data-lost"), with("too-few-for-code"))
 	case "class-missing", string(catalog.DefectInDoubt):
 		return anyOutage
 	default: // A medium can also fail by itself, so a loss of redundancy alone does not explain it.

@@ -219,6 +219,25 @@ func TestAbsentServerIsOneCause(t *testing.T) {
 	}
 }
 
+// Hosts that were given up leave too few nodes for replicas, shards and classes. New hardware cures all three.
+func TestLostHostsAreOneCause(t *testing.T) {
+	classed := func(st *catalog.State) {
+		for id := range st.Nodes {
+			change(st, id, func(n *catalog.Node) { n.Label = "ssd" })
+		}
+		st.Classes = map[catalog.ClassNeed]bool{{Class: "ssd", Nodes: 3}: true}
+	}
+	refusesWrites := reports(1, catalog.Problem{Code: "below-min-replicas", Severity: critical, Object: "m"})
+	for name, e := range map[string]edit{"coded": coded, "classed": classed, "min-replicas": refusesWrites} {
+		st := edited(servers(3), e, serverDies(3), defective(catalog.DefectIncomplete, 1, 2))
+		change(st, 3, func(n *catalog.Node) { n.State = catalog.NodeRemoved })
+		causes := Causes(st, Health(st).Problems, nil)
+		if len(causes) != 1 || strings.Contains(causes[0].Fix, "bring back") {
+			t.Errorf("%s: %v", name, causes)
+		}
+	}
+}
+
 // A medium that has lost data is in doubt only if a forced recovery can still open it.
 func TestLostMediumIsOneCause(t *testing.T) {
 	for forcible, want := range map[bool]int{false: 1, true: 2} {

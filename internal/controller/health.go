@@ -182,6 +182,8 @@ func (h *judge) nodes() {
 	fix := fixNodes
 	if len(full) > 0 {
 		fix = fixSpace
+	} else if OnlyRemovedAreMissing(h.st) {
+		fix = `add a disk: "atoll node add DIR"; or ` + fixHosts
 	}
 	h.writers(active, writable, fix)
 }
