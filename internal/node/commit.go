@@ -194,7 +194,10 @@ func (n *Node) admit(it *item) (verdict, error) {
 	s := it.seg
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m, r := &s.mu, &s.runs[s.now]
+	if s.mu.runs == nil {
+		s.mu.runs = new([2]part)
+	}
+	m, r := &s.mu, &s.mu.runs[s.now]
 	if m.gone || m.missing {
 		return refused, fmt.Errorf("append to segment %v: %w", s.id, atoll.ErrNotExist)
 	}
@@ -204,7 +207,7 @@ func (n *Node) admit(it *item) (verdict, error) {
 	it.run = r
 	if !r.active {
 		t := m.tail
-		if before := &s.runs[1-s.now]; before.active {
+		if before := &s.mu.runs[1-s.now]; before.active {
 			t = before.tail
 		}
 		r.seg, r.active, r.err, r.tail, r.base = s, true, nil, t, t.next
@@ -241,7 +244,7 @@ func (n *Node) admit(it *item) (verdict, error) {
 // has the committer's turn.
 func (s *seg) has(b atoll.BlockNo, crc uint32) bool {
 	idx := &s.mu.idx
-	for _, r := range []*part{&s.runs[s.now], &s.runs[1-s.now]} {
+	for _, r := range []*part{&s.mu.runs[s.now], &s.mu.runs[1-s.now]} {
 		if r.active && b >= r.base {
 			_, ok := slices.BinarySearch(r.starts, b)
 			return ok && r.crcs[b-r.base] == crc

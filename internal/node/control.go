@@ -70,11 +70,15 @@ func (n *Node) createMissing(s *seg, epoch atoll.Epoch) error {
 	n.handles.release(n.handles.add(s.id, f))
 	s.mu.Lock()
 	m := &s.mu
+	if m.st.flags&sealed != 0 {
+		n.metrics.count(0, 1, 0)
+	}
 	m.st.flags = exists | unclean | doubtful
 	m.st.epoch, m.st.length = epoch, 0
 	m.tail, m.idx, m.missing, m.footerBad = tail{}, index{}, false, false
 	st := m.st
 	s.mu.Unlock()
+	n.track(s)
 	n.indexes.forget(s.id)
 	n.log.Info("lost segment recreated", "seg", s.id)
 	return n.putState(st)
@@ -138,10 +142,7 @@ func (n *Node) createFile(id atoll.SegmentID, slot string) (host.File, error) {
 
 // insert puts a segment into the map.
 func (n *Node) insert(s *seg) {
-	n.mu.Lock()
-	n.mu.segs[s.id] = s
-	n.mu.sorted = nil
-	n.mu.Unlock()
+	n.track(s)
 	n.metrics.count(1, 1, 0)
 }
 
@@ -434,11 +435,10 @@ func (n *Node) setSealed(s *seg, foot *segment.Footer) {
 	m.st.length = foot.Length
 	m.tail = tail{next: foot.Length, sum: foot.Sum, epoch: foot.Epoch, seq: foot.Seq}
 	m.idx, m.ending, m.damaged, m.footerBad = index{}, segment.Whole, false, false
+	m.runs = nil
 	st := m.st
 	s.mu.Unlock()
-	for i := range s.runs {
-		s.runs[i].vec, s.runs[i].crcs, s.runs[i].starts = nil, nil, nil
-	}
+	n.track(s)
 	n.releaseRound(s)
 	n.metrics.count(0, -1, 0)
 	n.states.put(st, false)
@@ -482,8 +482,7 @@ func (n *Node) remove(ctx context.Context, s *seg) error {
 	}
 	n.releaseRound(s)
 	n.mu.Lock()
-	delete(n.mu.segs, s.id)
-	n.mu.sorted = nil
+	n.mu.segs.remove(s.id)
 	n.mu.Unlock()
 	n.indexes.forget(s.id)
 	open := 1

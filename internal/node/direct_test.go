@@ -35,7 +35,7 @@ func directNodes(t *testing.T) (fs *flushFS, nodes []wire.Node, writers []*write
 		n := openNode(t, countedFS{sub, fs}, func(o *Options) { o.SharedFlush, o.Committer = true, &c })
 		must(t, n.Create(bg(), testSeg(1), 1, atoll.SegmentBlocks))
 		n.mu.Lock()
-		n.mu.segs[testSeg(1)].filled = atoll.SegmentBlocks // as if it were prewritten
+		n.mu.segs.get(testSeg(1)).filled = atoll.SegmentBlocks // as if it were prewritten
 		n.mu.Unlock()
 		nodes, writers = append(nodes, n), append(writers, newWriter(testSeg(1), 1))
 	}

@@ -121,7 +121,7 @@ func TestWriteWhileFlushing(t *testing.T) {
 	if err := w.append(n, 1); !errors.Is(err, atoll.ErrIO) {
 		t.Errorf("append after a failed flush: %v", err)
 	}
-	if tail := n.mu.segs[testSeg(1)].answer(); tail.Length != 2 {
+	if tail := n.mu.segs.get(testSeg(1)).answer(); tail.Length != 2 {
 		t.Errorf("the segment ends at %d", tail.Length)
 	}
 }
@@ -144,7 +144,7 @@ func TestSharedFlushBeforeAnswer(t *testing.T) {
 		id := testSeg(i + 1)
 		must(t, n.Create(bg(), id, 1, atoll.SegmentBlocks))
 		n.mu.Lock()
-		n.mu.segs[id].filled = atoll.SegmentBlocks // as if it were prewritten
+		n.mu.segs.get(id).filled = atoll.SegmentBlocks // as if it were prewritten
 		n.mu.Unlock()
 		writers = append(writers, &stripe{n: n, w: newWriter(id, 1)})
 	}

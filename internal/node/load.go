@@ -58,7 +58,7 @@ func (n *Node) loadSegment(st state, there bool) state {
 	s := &seg{id: st.id}
 	m := &s.mu
 	m.st = st
-	n.mu.segs[st.id] = s
+	defer n.track(s)
 	n.mu.used += st.size.Bytes()
 	if !there {
 		n.log.Error("segment file is missing; it will be repaired from other replicas", "seg", st.id)

@@ -81,10 +81,9 @@ type Node struct {
 
 	mu struct {
 		sync.Mutex
-		segs   map[atoll.SegmentID]*seg
-		sorted []atoll.SegmentID // of segs; nil when it must be made anew
-		used   int64             // bytes that segments take or may take
-		paused chan struct{}     // closed by Resume; nil while running
+		segs   inventory
+		used   int64         // bytes that segments take or may take
+		paused chan struct{} // closed by Resume; nil while running
 	}
 	full       atomic.Bool   // a write met a full disk
 	diskErrors atomic.Uint64 // of writes and syncs; they turn the node read-only
@@ -124,7 +123,7 @@ func Open(opts Options) (*Node, error) {
 	n.shrinking.wake = make(chan struct{}, 1)
 	n.queue = queue{max: opts.QueueLen}
 	n.calls.idle = make(chan struct{}, 1)
-	n.mu.segs = make(map[atoll.SegmentID]*seg)
+	n.mu.segs = newInventory()
 	if err := n.open(); err != nil {
 		n.indexes.part.Leave()
 		n.handles.closeAll()
@@ -211,7 +210,7 @@ func (n *Node) open() (err error) {
 	if err != nil {
 		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)
 	}
-	n.log.Info("disk opened", "disk", n.id.Disk, "segments", len(n.mu.segs), "clean", loaded.clean, "doubt", loaded.doubt)
+	n.log.Info("disk opened", "disk", n.id.Disk, "segments", n.mu.segs.all.Len(), "clean", loaded.clean, "doubt", loaded.doubt)
 	return nil
 }
 
@@ -271,8 +270,8 @@ func (n *Node) end(why error, clean bool) error {
 
 // noteLengths records the lengths of unsealed segments at a clean stop.
 func (n *Node) noteLengths() {
-	for _, s := range n.mu.segs {
-		if _, ok := s.sealedAt(); !ok && !s.mu.missing && s.mu.err == nil && s.mu.ending == segment.Whole {
+	for _, s := range n.mu.segs.unsealed {
+		if !s.mu.missing && s.mu.err == nil && s.mu.ending == segment.Whole {
 			n.states.put(s.noteLength(), false)
 		}
 	}
@@ -280,7 +279,7 @@ func (n *Node) noteLengths() {
 
 // releaseRounds gives back the files that the committer kept open.
 func (n *Node) releaseRounds() {
-	for _, s := range n.mu.segs {
+	for _, s := range n.mu.segs.unsealed {
 		n.releaseRound(s)
 	}
 }
@@ -424,7 +423,7 @@ func (c *calls) wait() {
 // lookup returns the segment id.
 func (n *Node) lookup(id atoll.SegmentID) (*seg, error) {
 	n.mu.Lock()
-	s := n.mu.segs[id]
+	s := n.mu.segs.get(id)
 	n.mu.Unlock()
 	if s == nil {
 		return nil, fmt.Errorf("segment %v on node %v: %w", id, n.id.Node, atoll.ErrNotExist)
@@ -462,19 +461,9 @@ func (n *Node) diskError() {
 
 func (n *Node) countSegments(sign int) {
 	n.mu.Lock()
-	all, open := len(n.mu.segs), n.openSegments()
+	all, open := n.mu.segs.counts()
 	n.mu.Unlock()
 	n.metrics.count(sign*all, sign*open, sign*n.slots.count())
-}
-
-// openSegments counts the unsealed segments. The caller holds n.mu.
-func (n *Node) openSegments() (open int) {
-	for _, s := range n.mu.segs {
-		if _, ok := s.sealedAt(); !ok {
-			open++
-		}
-	}
-	return open
 }
 
 // latencies remembers the last appends. Only the committer adds.

@@ -394,20 +394,12 @@ func (n *Node) List(ctx context.Context, after atoll.SegmentID, max int) ([]wire
 	defer n.calls.end()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.mu.sorted == nil {
-		n.mu.sorted = make([]atoll.SegmentID, 0, len(n.mu.segs))
-		for id := range n.mu.segs {
-			n.mu.sorted = append(n.mu.sorted, id)
-		}
-		slices.SortFunc(n.mu.sorted, compareIDs)
-	}
-	i, found := slices.BinarySearchFunc(n.mu.sorted, after, compareIDs)
-	if found {
-		i++
-	}
 	var out []wire.SegmentInfo
-	for ; i < len(n.mu.sorted) && len(out) < max; i++ {
-		out = append(out, n.mu.segs[n.mu.sorted[i]].info())
+	for _, s := range n.mu.segs.after(after) {
+		if len(out) >= max {
+			break
+		}
+		out = append(out, s.info())
 	}
 	return out, nil
 }
@@ -438,7 +430,7 @@ func (n *Node) Stat(ctx context.Context) (wire.Stat, error) {
 	}
 	ready := n.slots.bytes() // free slots are room for segments
 	n.mu.Lock()
-	all, open := len(n.mu.segs), n.openSegments()
+	all, open := n.mu.segs.counts()
 	n.mu.Unlock()
 	return wire.Stat{
 		Cluster: n.id.Cluster, Node: n.id.Node, Disk: n.id.Disk, Incarnation: n.id.Incarnation,

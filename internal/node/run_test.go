@@ -138,7 +138,7 @@ func TestSlots(t *testing.T) {
 	wantErr(t, n.Discard(bg(), testSeg(9), []wire.Run{{Block: 1, Blocks: 2}}), atoll.ErrInvalid)
 	have := n.slots.ready()
 	must(t, n.Delete(bg(), testSeg(9), 1))
-	if n.slots.ready() > have+1 || n.openSegments() != 0 { // only the filler may add one
+	if n.slots.ready() > have+1 || len(n.mu.segs.unsealed) != 0 { // only the filler may add one
 		t.Error("a file with holes became a slot")
 	}
 	must(t, n.Close())

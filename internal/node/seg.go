@@ -30,13 +30,16 @@ type seg struct {
 		gone       bool  // deleted
 
 		verified *verifyProgress
+
+		// runs holds the committer's writes of this round, and of the one before while that is flushed.
+		// It is nil before the first append and after the seal.
+		runs *[2]part
 	}
 
 	// Of the committer.
 	filled atoll.BlockNo // blocks below it were written since the segment was opened
 	handle *handle       // of its file, kept while it is appended to
-	runs   [2]part       // of this round, and of the one before while that is flushed
-	now    int           // which of them is this round's
+	now    int           // which of mu.runs is this round's
 }
 
 // part is what a round appends to a segment: one write.

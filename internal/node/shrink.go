@@ -141,6 +141,7 @@ func (n *Node) setSize(s *seg, size atoll.BlockNo) error {
 		s.mu.Unlock()
 		return err
 	}
+	n.track(s)
 	n.unreserve(old.size - size)
 	n.full.Store(false)
 	return nil

@@ -128,7 +128,7 @@ func (n *Node) unreserveBytes(size int64) {
 func (n *Node) unwritten() (sum int64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, s := range n.mu.segs {
+	for _, s := range n.mu.segs.unsealed {
 		s.mu.Lock()
 		if s.mu.st.flags&(sealed|prewritten|unclean) == 0 {
 			sum += s.mu.st.size.Bytes() - s.mu.tail.next.Bytes()
