@@ -24,6 +24,8 @@ type Node interface {
 	Evict(ctx context.Context, seg atoll.SegmentID) error
 	// FencedAt returns the epoch below which the node refuses a segment.
 	FencedAt(seg atoll.SegmentID) atoll.Epoch
+	// Changes returns a number that grows whenever a segment is added, resized or removed.
+	Changes() uint64
 	// ScrubMark and SetScrubMark keep on the disk how far its copies were verified.
 	ScrubMark() node.ScrubMark
 	SetScrubMark(m node.ScrubMark) error

@@ -11,16 +11,22 @@ import (
 	"github.com/atollstore/atoll/internal/wire"
 )
 
+// swept is what the last sweep of a node found.
+type swept struct {
+	stamp  stamp
+	strays map[atoll.SegmentID]time.Time // Each stray has been known since this time.
+}
+
 // sweep looks now and then what the nodes of this process hold, and evicts what
 // they need not hold any more.
 func (h *Healer) sweep(ctx context.Context) {
-	since := map[atoll.NodeID]map[atoll.SegmentID]time.Time{} // of strays
+	last := map[atoll.NodeID]swept{}
 	for {
 		for id, node := range h.opts.Local() {
 			if ctx.Err() != nil {
 				return
 			}
-			since[id] = h.sweepNode(ctx, id, node, since[id])
+			last[id] = h.sweepNode(ctx, id, node, last[id])
 		}
 		if retry.Sleep(ctx, h.opts.Sweep) != nil {
 			return
@@ -30,12 +36,16 @@ func (h *Healer) sweep(ctx context.Context) {
 
 // sweepNode evicts the strays of one node whose grace has passed. It
 // returns since when the others are known.
-func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, since map[atoll.SegmentID]time.Time) map[atoll.SegmentID]time.Time {
+func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, last swept) swept {
+	now := stampOf(h.opts.Catalog.State(), node)
+	if now == last.stamp && len(last.strays) == 0 {
+		return last
+	}
 	listing, cancel := context.WithTimeout(ctx, listTime)
 	defer cancel()
 	list, err := h.opts.Nodes.ListNode(listing, id, nil)
 	if err != nil {
-		return since
+		return last
 	}
 	st := h.opts.Catalog.State()
 	next := map[atoll.SegmentID]time.Time{}
@@ -45,7 +55,7 @@ func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, sinc
 			continue
 		}
 		set := st.CopysetOf(c.Seg)
-		next[c.Seg] = since[c.Seg]
+		next[c.Seg] = last.strays[c.Seg]
 		if next[c.Seg].IsZero() {
 			next[c.Seg] = time.Now()
 		}
@@ -56,7 +66,7 @@ func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, sinc
 	if len(ripe) > 0 && st.Restored == nil {
 		h.evict(ctx, id, node, st, ripe)
 	}
-	return next
+	return swept{now, next}
 }
 
 // isEmpty reports whether nothing was written to a replica. A disk that hung may have created it after its medium's deletion.

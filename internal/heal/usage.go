@@ -28,6 +28,7 @@ type usage struct {
 	// These fields say under which conditions it was counted.
 	at         time.Time
 	free, revs int64
+	stamp      stamp
 }
 
 // usageOf returns a count that agrees with the free space in a node's report, because the leader subtracts one
@@ -42,11 +43,15 @@ func (h *Healer) usageOf(id atoll.NodeID, r *catalog.NodeReport) usage {
 	if current || node == nil {
 		return last
 	}
+	now := stampOf(st, node)
+	if now == last.stamp {
+		return last
+	}
 	u, err := countUsage(st, id, node)
 	if err != nil {
 		return last // The node is stopping.
 	}
-	u.at, u.free, u.revs = time.Now(), r.Free, revs
+	u.at, u.free, u.revs, u.stamp = time.Now(), r.Free, revs, now
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.mu.usage[id] = u
