@@ -225,6 +225,30 @@ func (d *Dir) List(dir string) ([]DirEntry, error) {
 	return entries, nil
 }
 
+// Names calls fn with each name in a directory.
+func (d *Dir) Names(dir string, fn func(name string)) error {
+	if err := CheckName(dir, true); err != nil {
+		return err
+	}
+	f, err := d.root.Open(dir)
+	if err != nil {
+		return wrap("list", dir, err)
+	}
+	defer f.Close()
+	for {
+		names, err := f.Readdirnames(1024)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return wrap("list", dir, err)
+		}
+		for _, name := range names {
+			fn(name)
+		}
+	}
+}
+
 // SyncDir makes a directory's entries durable.
 func (d *Dir) SyncDir(dir string) error {
 	if err := CheckName(dir, true); err != nil {

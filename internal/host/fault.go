@@ -128,6 +128,14 @@ func (f *Fault) List(dir string) ([]DirEntry, error) {
 	return f.fs.List(dir)
 }
 
+// Names calls fn with each name in a directory.
+func (f *Fault) Names(dir string, fn func(name string)) error {
+	if _, err := f.befall(OpList, dir, 0, 0); err != nil {
+		return err
+	}
+	return f.fs.Names(dir, fn)
+}
+
 // SyncDir makes a directory's entries durable.
 func (f *Fault) SyncDir(dir string) error {
 	if e, err := f.befall(OpSyncDir, dir, 0, 0); err != nil || e.Drop {

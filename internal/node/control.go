@@ -159,6 +159,9 @@ func (n *Node) Fence(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch)
 	if err := n.fence(s, epoch); err != nil {
 		return wire.Tail{}, fmt.Errorf("fence segment %v: %w", id, err)
 	}
+	if err := n.loadTail(s); err != nil {
+		return wire.Tail{}, fmt.Errorf("fence segment %v: %w", id, err)
+	}
 	return s.answer(), nil
 }
 
@@ -432,7 +435,7 @@ func (n *Node) setSealed(s *seg, foot *segment.Footer) {
 	m := &s.mu
 	m.st.flags |= sealed
 	m.st.flags &^= unclean | doubtful
-	m.st.length = foot.Length
+	m.st.length, m.st.epoch = foot.Length, max(m.st.epoch, foot.Epoch)
 	m.tail = tail{next: foot.Length, sum: foot.Sum, epoch: foot.Epoch, seq: foot.Seq}
 	m.idx, m.ending, m.damaged, m.footerBad = index{}, segment.Whole, false, false
 	m.runs = nil

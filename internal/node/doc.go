@@ -36,6 +36,8 @@
 //	    meanwhile has failed as well. No room is no error in this sense: nothing
 //	    was promised and the place is written again.
 //	S7  Bytes are read by the rules of package segment and verified each time.
+//	S8  Open takes a sealed segment's length, size and fence from the states. Its
+//	    footer is checked before any of its bytes, or its tail, is handed out.
 //
 // Locks: Node.mu guards the map of segments; seg.mu one segment's fields; both
 // are held for memory work only, and seg.mu is taken after Node.mu if both are.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -11,30 +12,28 @@ import (
 // load builds the map of segments from the states and the files (S3, S4). It
 // brings the states up to date for the states file that is written next.
 func (n *Node) load(loaded *loadedStates) error {
-	files, err := n.fs.List(segmentsDir)
+	there := map[atoll.SegmentID]bool{}
+	var unexpected []atoll.SegmentID
+	err := n.fs.Names(segmentsDir, func(name string) {
+		n.opts.Progress()
+		id, ok := parseSegmentName(name)
+		if !ok {
+			n.log.Warn("unknown file ignored", "name", segmentsDir+"/"+name)
+			return
+		}
+		there[id] = true
+		if loaded.all[id].flags&(exists|deleted) != exists {
+			unexpected = append(unexpected, id)
+		}
+	})
 	if err != nil {
 		return err
 	}
-	there := make(map[atoll.SegmentID]int64, len(files))
-	for _, f := range files {
-		id, ok := parseSegmentName(f.Name)
-		if !ok || f.Dir {
-			n.log.Warn("unknown file ignored", "name", segmentsDir+"/"+f.Name)
-			continue
+	for _, id := range unexpected {
+		if err := n.adoptOrRemove(id, loaded); err != nil {
+			return err
 		}
-		there[id] = f.Size
-		st, known := loaded.all[id]
-		if known && st.flags&deleted != 0 {
-			if err := n.fs.Remove(segmentPath(id)); err != nil {
-				return err
-			}
-			continue
-		}
-		if !known || st.flags&exists == 0 {
-			st.id, st.flags = id, st.flags|exists|unclean
-			st.size = atoll.BlockNo(min(max(f.Size/atoll.BlockSize, atoll.SegmentBlocks), atoll.MaxSegmentBlocks))
-		}
-		loaded.all[id] = st
+		n.opts.Progress()
 	}
 	for id, st := range loaded.all {
 		if st.flags&exists == 0 {
@@ -46,13 +45,42 @@ func (n *Node) load(loaded *loadedStates) error {
 		if st.flags&sealed == 0 && loaded.doubt {
 			st.flags |= doubtful
 		}
-		_, ok := there[id]
-		loaded.all[id] = n.loadSegment(st, ok)
+		loaded.all[id] = n.loadSegment(st, there[id])
+		n.opts.Progress()
+	}
+	if !loaded.clean {
+		for _, id := range loaded.shrunk[max(0, len(loaded.shrunk)-recentCuts):] {
+			n.shrinking.add(id)
+		}
 	}
 	return nil
 }
 
-// loadSegment reads how a segment ends and puts it into the map. It returns its
+// adoptOrRemove gives a state to a file that has none (S3), or removes it if it has a tombstone (S4).
+func (n *Node) adoptOrRemove(id atoll.SegmentID, loaded *loadedStates) error {
+	var size int64
+	f, err := n.fs.Open(segmentPath(id))
+	if err == nil {
+		size, err = f.Size()
+		_ = f.Close() // Nothing was written.
+	}
+	st := loaded.all[id]
+	switch {
+	case errors.Is(err, atoll.ErrInvalid):
+		n.log.Warn("unknown file ignored", "name", segmentPath(id))
+		return nil
+	case st.flags&deleted != 0:
+		return n.fs.Remove(segmentPath(id))
+	case err != nil: // A smaller size could cut off data once the file opens again.
+		size = atoll.BlockNo(atoll.MaxSegmentBlocks).Bytes()
+	}
+	st.id, st.flags = id, st.flags|exists|unclean
+	st.size = atoll.BlockNo(min(max(size/atoll.BlockSize, atoll.SegmentBlocks), atoll.MaxSegmentBlocks))
+	loaded.all[id] = st
+	return nil
+}
+
+// loadSegment puts a segment into the map, and reads it unless it is sealed. It returns its
 // state, which says that it is sealed if its footer says so.
 func (n *Node) loadSegment(st state, there bool) state {
 	s := &seg{id: st.id}
@@ -65,6 +93,18 @@ func (n *Node) loadSegment(st state, there bool) state {
 		m.missing, m.damaged = true, true
 		return st
 	}
+	if st.flags&sealed != 0 {
+		m.tail.next, m.unchecked = st.length, true
+		if st.epoch == 0 { // Its state was once lost, and List must tell repair the epoch.
+			_ = n.checkFooter(s) // The first use tries again.
+			m.st.epoch = m.tail.epoch
+		}
+		_, worth := s.shrunk()
+		if worth {
+			n.shrinking.add(st.id)
+		}
+		return m.st
+	}
 	f, err := n.fs.Open(segmentPath(st.id))
 	if err != nil {
 		n.log.Error("segment cannot be opened", "seg", st.id, "err", err)
@@ -72,20 +112,6 @@ func (n *Node) loadSegment(st state, there bool) state {
 		return st
 	}
 	defer f.Close()
-	if st.flags&sealed != 0 {
-		foot, err := readFooterHead(f, st)
-		m.tail = tail{next: st.length, sum: foot.Sum, epoch: foot.Epoch, seq: foot.Seq}
-		m.footerBad = err != nil
-		if err != nil {
-			n.log.Warn("footer is damaged; the whole segment will be scanned", "seg", st.id, "err", err)
-		}
-		if size, err := f.Size(); err == nil {
-			if _, worth := s.shrunk(); worth || size > st.size.Bytes() {
-				n.shrinking.add(st.id)
-			}
-		}
-		return st
-	}
 	if st.flags&unclean != 0 {
 		// A killed process leaves writes that can be read and are not on stable storage.
 		// The node is about to vouch for all that it reads (S1).
@@ -107,7 +133,7 @@ func (n *Node) scan(s *seg, f host.File) {
 	m.ending = got.Ending
 	if got.Sealed {
 		m.st.flags |= sealed
-		m.st.length = got.Length
+		m.st.length, m.st.epoch = got.Length, max(m.st.epoch, got.Epoch)
 		n.shrinking.add(s.id)
 		return
 	}

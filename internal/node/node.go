@@ -48,6 +48,9 @@ type Options struct {
 	// Committer is shared by the nodes on one file system; nil for one's own.
 	Committer *Committer
 
+	// Progress, unless nil, is called whenever Open has got further.
+	Progress func()
+
 	Log     *slog.Logger
 	Metrics *Metrics
 }
@@ -161,6 +164,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.NoPrewrite {
 		o.Spare = 0
+	}
+	if o.Progress == nil {
+		o.Progress = func() {}
 	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -96,6 +97,9 @@ func (n *Node) readPieces(s *seg, block atoll.BlockNo, dst []byte, sums []uint32
 	if err := n.readRaw(s, block, dst); err != nil {
 		return true, err
 	}
+	if !n.footerIsSound(s) {
+		return false, nil
+	}
 	for len(dst) > 0 {
 		x := n.piece(s, length, int32(block/pieceBlocks))
 		if x == nil {
@@ -186,6 +190,7 @@ func (n *Node) readRaw(s *seg, block atoll.BlockNo, dst []byte) error {
 
 // index returns what is known of the blocks of s below its durable end.
 func (n *Node) index(s *seg) (index, error) {
+	unreadable := n.checkFooter(s) // The batches may be readable even so.
 	s.mu.Lock()
 	m := &s.mu
 	if m.missing {
@@ -204,7 +209,7 @@ func (n *Node) index(s *seg) (index, error) {
 	}
 	x, err := n.loadIndex(s, st, bad)
 	if err != nil {
-		return index{}, err
+		return index{}, cmp.Or(unreadable, err)
 	}
 	n.indexes.put(s.id, whole, x)
 	return *x, nil
@@ -254,6 +259,9 @@ func (n *Node) rebuildIndex(s *seg, f host.File, st state) (*index, error) {
 	}
 	s.mu.Lock()
 	s.mu.footerBad = true
+	if len(lost) == 0 {
+		s.mu.unchecked, s.mu.unreadable = false, false
+	}
 	s.mu.damaged = s.mu.damaged || len(lost) > 0
 	s.mu.tail.sum, s.mu.tail.seq, s.mu.tail.epoch = foot.Sum, foot.Seq, foot.Epoch
 	s.mu.Unlock()
@@ -410,7 +418,7 @@ func (s *seg) info() wire.SegmentInfo {
 	m := &s.mu
 	in := wire.SegmentInfo{
 		Seg: s.id, Length: m.tail.next, Size: m.st.size, Sealed: m.st.flags&sealed != 0,
-		Damaged: m.damaged || m.missing, Epoch: max(m.st.epoch, m.tail.epoch),
+		Damaged: m.damaged || m.missing || m.unreadable, Epoch: max(m.st.epoch, m.tail.epoch),
 	}
 	if in.Sealed {
 		in.Length = m.st.length

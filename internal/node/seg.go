@@ -26,6 +26,8 @@ type seg struct {
 		sealing    bool  // a Seal is at work
 		damaged    bool  // some block is known to be bad
 		footerBad  bool  // the footer must be made anew
+		unchecked  bool  // its footer has not been read since Open (S8)
+		unreadable bool  // the last attempt at that failed
 		err        error // sticky: no more writes in this process (S6)
 		gone       bool  // deleted
 

@@ -13,8 +13,8 @@ import (
 // much shorter, because its writer was idle or rolled after a failure, gives the
 // rest back a little later, in the background: first the state says so, durably,
 // and that the file is no slot any more; then the file is cut. A crash in
-// between leaves a file that is longer than need be, and is cut at the next
-// open.
+// between leaves a file that is longer than need be, and is cut after the next
+// open, or else at its first use.
 type shrinking struct {
 	mu    sync.Mutex
 	short []atoll.SegmentID // sealed, perhaps worth cutting
@@ -34,6 +34,9 @@ func (q *shrinking) take() []atoll.SegmentID {
 	q.short = nil
 	return ids
 }
+
+// recentCuts is how many of the last cuts are repeated after a crash.
+const recentCuts = 256
 
 // slack is how many blocks are never worth cutting off.
 const slack = 8
@@ -90,6 +93,9 @@ func (n *Node) shrink(id atoll.SegmentID) error {
 	s, err := n.lookup(id)
 	if err != nil {
 		return nil // deleted meanwhile
+	}
+	if err := n.checkFooter(s); err != nil {
+		return err
 	}
 	return n.cut(s)
 }

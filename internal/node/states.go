@@ -147,6 +147,8 @@ type loadedStates struct {
 	gen   uint64
 	clean bool // the last thing in it is the mark of a clean stop
 	doubt bool // entries may be missing
+
+	shrunk []atoll.SegmentID // These segments got smaller since the last rewrite, in this order.
 }
 
 // parseStates reads the whole file p.
@@ -165,6 +167,9 @@ func parseStates(p []byte) (loadedStates, error) {
 		out.doubt = out.doubt || b.flags&blockDoubt != 0
 		for ; len(entries) > 0; entries = entries[stateSize:] {
 			st := decodeState(entries)
+			if st.flags&sealed != 0 && st.size < out.all[st.id].size {
+				out.shrunk = append(out.shrunk, st.id)
+			}
 			out.all[st.id] = st
 		}
 	}

@@ -479,6 +479,15 @@ func (d *Disk) List(dir string) ([]host.DirEntry, error) {
 	return entries, nil
 }
 
+// Names calls fn with each name in a directory.
+func (d *Disk) Names(dir string, fn func(name string)) error {
+	entries, err := d.List(dir)
+	for _, e := range entries {
+		fn(e.Name)
+	}
+	return err
+}
+
 // SyncDir makes the entries of dir durable.
 func (d *Disk) SyncDir(dir string) error {
 	e, err := d.befall(host.OpSyncDir, dir, 0, 0)

@@ -193,6 +193,14 @@ func testDirectories(t *testing.T, fs host.FS) {
 	if !slices.Equal(entries, wanted) {
 		t.Errorf("entries %v", entries)
 	}
+	var names []string
+	add := func(name string) { names = append(names, name) }
+	want(t, fs.Names("none", add), atoll.ErrNotExist)
+	fatal(t, fs.Names("d", add))
+	slices.Sort(names)
+	if !slices.Equal(names, []string{"a", "b", "c", "e"}) {
+		t.Errorf("names %v", names)
+	}
 	fatal(t, fs.Remove("d/e"))
 	entries, err = fs.List(".")
 	fatal(t, err)
