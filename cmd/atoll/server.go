@@ -71,7 +71,9 @@ running server.`,
 			// What libraries print by themselves would break a log in JSON.
 			stdlog.SetFlags(0)
 			stdlog.SetOutput(slog.NewLogLogger(log.Handler(), slog.LevelInfo).Writer())
-			srv, err := server.StartAndWait(cmd.Context(), cfg, server.Options{Log: log, LogLevel: level, Version: buildVersion(), OwnsProcess: true, Faults: os.Getenv(faultsEnv) != "", MountHolder: mountHolder})
+			progress, stopExtending := extendStart(log, func(state string) { notify(log, state) })
+			srv, err := server.StartAndWait(cmd.Context(), cfg, server.Options{Log: log, LogLevel: level, Version: buildVersion(), OwnsProcess: true, Faults: os.Getenv(faultsEnv) != "", MountHolder: mountHolder, Progress: progress})
+			stopExtending()
 			if err != nil && cmd.Context().Err() != nil {
 				log.Info("stop requested during the start", "err", err)
 				return nil

@@ -96,6 +96,9 @@ type Options struct {
 	Memory     *budget.Pool
 	Faults     bool // Faults enables fault injection.
 
+	// Progress, unless nil, is called often while a disk is being opened, from any goroutine.
+	Progress func()
+
 	Background *qos.Background
 	Log        *slog.Logger
 	Metrics    *node.Metrics
@@ -165,7 +168,20 @@ func (d *Set) open(ctx context.Context, path string, format bool) (*Disk, error)
 func (d *Set) openAs(ctx context.Context, path string, format bool, state catalog.NodeState) (_ *Disk, err error) {
 	d.changing.Lock()
 	defer d.changing.Unlock()
-	for _, k := range d.List() {
+	k, err := d.prepare(ctx, path, format, state, d.List())
+	if err == nil {
+		err = d.serve(ctx, k)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return k, d.reportFirst(ctx, k)
+}
+
+// prepare opens a directory and registers its disk, which must not be among others. The caller holds d.changing,
+// and calls serve next.
+func (d *Set) prepare(ctx context.Context, path string, format bool, state catalog.NodeState, others []*Disk) (*Disk, error) {
+	for _, k := range others {
 		if k.Path == path {
 			return nil, fmt.Errorf("it is node %d already: %w", k.Record.ID, atoll.ErrExist)
 		}
@@ -179,27 +195,27 @@ func (d *Set) openAs(ctx context.Context, path string, format bool, state catalo
 		k.fault = host.NewFault(dir.FS)
 		k.fs = k.fault
 	}
-	if err := d.serve(ctx, k, format, state); err != nil {
+	if err := d.identify(ctx, k, format, state, others); err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
-	d.mu.Lock()
-	d.mu.disks[k.Record.ID] = k
-	delete(d.mu.missing, path)
-	d.mu.Unlock()
+	return k, nil
+}
+
+func (d *Set) reportFirst(ctx context.Context, k *Disk) (err error) {
 	for range firstReportTries {
 		if err = d.reportOne(ctx, k); !errors.Is(err, atoll.ErrTimeout) || ctx.Err() != nil {
 			break
 		}
 	}
-	return k, err
+	return err
 }
 
 // firstReportTries is how often a node's first report may time out. Unlike later ones,
 // its failure fails the server's start.
 const firstReportTries = 5
 
-// serve starts the node of an opened directory. After an error the node is not running.
-func (d *Set) serve(ctx context.Context, k *Disk, format bool, state catalog.NodeState) (err error) {
+// identify checks the identity of an opened directory, and registers it.
+func (d *Set) identify(ctx context.Context, k *Disk, format bool, state catalog.NodeState, others []*Disk) (err error) {
 	k.id, err = node.ReadIdentity(k.fs)
 	if errors.Is(err, atoll.ErrNotExist) && format {
 		id := node.Identity{Cluster: d.opts.Cluster}
@@ -214,7 +230,7 @@ func (d *Set) serve(ctx context.Context, k *Disk, format bool, state catalog.Nod
 		return api.WithHint(fmt.Errorf("it belongs to cluster %v, this is cluster %v: %w", k.id.Cluster, d.opts.Cluster, atoll.ErrIdentity),
 			"pass the right disk, and check that the data directory is the right one and is mounted")
 	}
-	for _, other := range d.List() {
+	for _, other := range others {
 		if other.id.Disk == k.id.Disk {
 			return fmt.Errorf("it is node %d, which is served from %s: %w", other.Record.ID, other.Path, atoll.ErrBusy)
 		}
@@ -229,6 +245,11 @@ func (d *Set) serve(ctx context.Context, k *Disk, format bool, state catalog.Nod
 		// A full disk must not keep the server from starting; the catalog knows the node, too.
 		d.log.Warn("disk not recorded in the data directory", "path", k.Path, "err", err)
 	}
+	return nil
+}
+
+// serve starts the node of a prepared disk. After an error the node is not running, and the directory is closed.
+func (d *Set) serve(ctx context.Context, k *Disk) (err error) {
 	if err = d.start(k); err == nil {
 		if k.unchanged, err = d.dirs.Watch(k.Path); err != nil {
 			d.nodes.RemoveLocal(k.Record.ID)
@@ -236,8 +257,12 @@ func (d *Set) serve(ctx context.Context, k *Disk, format bool, state catalog.Nod
 		}
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("%w: %w", errNoStart, err), d.cat.WithdrawNode(ctx, d.session(), k.Record.ID))
+		return errors.Join(fmt.Errorf("%w: %w", errNoStart, err), d.cat.WithdrawNode(ctx, d.session(), k.Record.ID), k.dir.Close())
 	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.disks[k.Record.ID] = k
+	delete(d.mu.missing, k.Path)
 	return nil
 }
 
@@ -272,7 +297,7 @@ func (d *Set) openNode(k *Disk, id atoll.NodeID) (*node.Node, error) {
 	return node.Open(node.Options{
 		FS: k.fs, Cluster: d.opts.Cluster, Node: id, Limit: d.opts.DiskLimit, Spare: d.opts.Spare,
 		NoPrewrite: d.opts.Spare == 0, SharedFlush: k.dir.SharedFlush, Committer: d.committer(k), Background: d.opts.Background,
-		Indexes: d.opts.Memory.Share(budget.SegmentIndexes), Log: d.log, Metrics: d.opts.Metrics,
+		Indexes: d.opts.Memory.Share(budget.SegmentIndexes), Log: d.log, Metrics: d.opts.Metrics, Progress: d.opts.Progress,
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -24,6 +25,13 @@ var (
 	errNoStart  = errors.New("its node does not start")
 )
 
+// opening is a directory with a node that a start tries to open.
+type opening struct {
+	path string
+	disk *Disk // disk is nil if it could not be opened.
+	err  error
+}
+
 // openUsed opens the directories that hold a node, and returns those that are blank.
 func (d *Set) openUsed(ctx context.Context, paths []string) (blank []string, err error) {
 	established := d.hasServed()
@@ -31,20 +39,45 @@ func (d *Set) openUsed(ctx context.Context, paths []string) (blank []string, err
 	if established {
 		hung = unanswered(ctx, paths, d.dirs.Probe)
 	}
+	fatal := func(err error) bool {
+		return err != nil && (!established || ctx.Err() != nil || catalogFailed(err))
+	}
+	d.changing.Lock()
+	defer d.changing.Unlock()
+	var used []*opening
+	var prepared []*Disk
 	for _, path := range paths {
-		m := Missing{node: d.History.Nodes[path], probe: hung[path]}
-		var k *Disk
+		o := &opening{path: path}
 		switch {
-		case m.probe != nil:
-			m.err = errNoAnswer
+		case hung[path] != nil:
+			o.err = errNoAnswer
 		case d.dirs.Blank(path):
 			blank = append(blank, path)
+			continue
 		default:
-			k, m.err = d.open(ctx, path, false)
+			o.disk, o.err = d.prepare(ctx, path, false, catalog.NodeActive, prepared)
+		}
+		if fatal(o.err) {
+			for _, k := range prepared {
+				_ = k.dir.Close() // No node has used it.
+			}
+			return nil, fmt.Errorf("disk %s: %w", path, o.err)
+		}
+		used = append(used, o)
+		if o.disk != nil {
+			prepared = append(prepared, o.disk)
+		}
+	}
+	d.serveAll(ctx, used)
+	for _, o := range used {
+		path, k := o.path, o.disk
+		m := Missing{node: d.History.Nodes[path], probe: hung[path], err: o.err}
+		if k != nil {
+			m.err = d.reportFirst(ctx, k)
 		}
 		switch {
 		case m.err == nil:
-		case !established || ctx.Err() != nil || catalogFailed(m.err):
+		case fatal(m.err):
 			return nil, fmt.Errorf("disk %s: %w", path, m.err)
 		case k != nil:
 			d.log.Warn("first report of a node failed; retrying", "node", k.Record.ID, "err", m.err)
@@ -57,6 +90,33 @@ func (d *Set) openUsed(ctx context.Context, paths []string) (blank []string, err
 		}
 	}
 	return blank, nil
+}
+
+// serveAll starts the nodes of the prepared disks in parallel. Those on one file system take turns,
+// because they would compete for its seeks and its last free blocks.
+func (d *Set) serveAll(ctx context.Context, list []*opening) {
+	var all sync.WaitGroup
+	last := map[uint64]chan struct{}{}
+	for _, o := range list {
+		if o.disk == nil {
+			continue
+		}
+		device := o.disk.dir.Device
+		before, done := last[device], make(chan struct{})
+		if device != 0 {
+			last[device] = done
+		}
+		all.Go(func() {
+			defer close(done)
+			if before != nil {
+				<-before
+			}
+			if err := d.serve(ctx, o.disk); err != nil {
+				o.disk, o.err = nil, err
+			}
+		})
+	}
+	all.Wait()
 }
 
 // hasServed reports whether this server has ever had a node.

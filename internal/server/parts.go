@@ -53,7 +53,7 @@ func (s *Server) newDisks() {
 	s.disks = disks.New(disks.Options{
 		Catalog: s.cat, Nodes: s.nodes, DataDir: s.home, Session: s.session, Cluster: s.cluster.ID, Addr: s.self.Reach(s.members.Addr()), Rack: s.cfg.Rack,
 		Paths: s.cfg.disks(), Configured: s.cfg.Disks, DiskLimit: s.cfg.DiskLimit, Spare: s.cfg.Spare, Memory: s.memory, Faults: s.opts.Faults,
-		Dirs: s.opts.Machine.Disks, Background: s.users, Log: s.log, Metrics: s.metrics.node,
+		Dirs: s.opts.Machine.Disks, Background: s.users, Log: s.log, Metrics: s.metrics.node, Progress: s.opts.Progress,
 	})
 }
 

@@ -67,6 +67,9 @@ type Options struct {
 	// MountHolder returns a command that keeps a mount from Stop to the next start; may be nil.
 	MountHolder func(dir string) *exec.Cmd
 
+	// Progress, unless nil, is called often while a disk is being opened, from any goroutine.
+	Progress func()
+
 	Machine Machine
 
 	offline bool // serve nobody: for CheckOffline
