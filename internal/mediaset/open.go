@@ -17,7 +17,7 @@ import (
 const (
 	// IdleClose is how long a volume stays open without users.
 	IdleClose = 30 * time.Second
-	// OpenTimeout bounds opening a volume: another primary's lease, recovery and replay.
+	// OpenTimeout is how long the opening of a volume may go without progress.
 	OpenTimeout = 30 * time.Second
 	// CloseTimeout bounds the checkpoint of a volume at its end, and that of all when the server
 	// stops. A stop also ends after StopTimeout without a write. What is not done by then is left
@@ -83,7 +83,7 @@ func (v *Set) startLoading(rec catalog.Medium) *Handle {
 
 // load opens a volume on behalf of all who wait for it.
 func (v *Set) load(o *Handle, rec catalog.Medium) {
-	ctx, cancel := context.WithTimeout(v.opening, OpenTimeout)
+	ctx, cancel := v.nodes.WhileReading(v.opening, OpenTimeout)
 	defer cancel()
 	defer close(o.ready)
 	begun := time.Now()

@@ -359,19 +359,9 @@ func (n *Node) Index(ctx context.Context, id atoll.SegmentID, at atoll.BlockNo, 
 		return nil, fmt.Errorf("index: %w", err)
 	}
 	list := x.batches[i:min(len(x.batches), i+min(max, maxAnswer/atoll.BlockSize))]
-	buf := host.Alloc(len(list) * atoll.BlockSize)
-	span := host.Alloc(indexSpan * atoll.BlockSize)
-	defer span.Release()
-	for p := buf.Bytes(); len(list) > 0; {
-		k := 1
-		for k < len(list) && list[k]-list[k-1] <= indexSparse && list[k]-list[0] < indexSpan {
-			k++
-		}
-		if err := n.readHeaders(s, x, list[:k], p, span.Bytes()); err != nil {
-			buf.Release()
-			return nil, fmt.Errorf("index: %w", err)
-		}
-		list, p = list[k:], p[k*atoll.BlockSize:]
+	buf, err := n.collectHeaders(s, x, list)
+	if err != nil {
+		return nil, fmt.Errorf("index: %w", err)
 	}
 	return buf, nil
 }

@@ -152,6 +152,7 @@ func (n *Nodes) readShard(ctx context.Context, p *peer, r *codedReader, shard in
 		return fmt.Errorf("node %v, shard %d: %w", p.id, shard, err)
 	}
 	p.load.answered(began)
+	n.noteRead(ctx)
 	return nil
 }
 

@@ -128,6 +128,7 @@ func (n *Nodes) readFrom(ctx context.Context, p *peer, seg atoll.SegmentID, bloc
 		return fmt.Errorf("node %v: %w", p.id, err)
 	}
 	p.load.answered(began)
+	n.noteRead(ctx)
 	return nil
 }
 
@@ -303,6 +304,7 @@ func (n *Nodes) headersOf(ctx context.Context, p *peer, limit time.Duration, seg
 		if stop != nil || err != nil {
 			return at, stop, err
 		}
+		n.noteRead(ctx)
 	}
 	return at, nil, nil
 }

@@ -83,6 +83,7 @@ func (n *Nodes) recoverSegment(ctx context.Context, u catalog.Unsealed, epoch at
 		}
 		r.core.assertListed(sealed.Unverified)
 	}
+	n.noteRead(ctx)
 	if force {
 		n.log.WarnContext(ctx, "segment recovery forced by an operator", "seg", u.Seg, "epoch", epoch, "len", sealed.Length, "unverified", sealed.Unverified)
 	}

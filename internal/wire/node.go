@@ -62,7 +62,8 @@ type Node interface {
 
 	// Index returns the batch headers (one block each, verified, concatenated)
 	// of the segment from the batch at block at, up to max headers; empty at
-	// the end. Recovery replays them. The caller releases the buffer.
+	// the end. A slow disk may give fewer, but at least one. Recovery replays
+	// them. The caller releases the buffer.
 	Index(ctx context.Context, seg atoll.SegmentID, at atoll.BlockNo, max int) (*host.Buffer, error)
 
 	// Repair overwrites blocks with the right bytes taken from another copy:
