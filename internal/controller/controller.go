@@ -275,6 +275,10 @@ func (c *Controller) deleteMedium(ctx context.Context, m catalog.Medium) error {
 		c.freeReplicas(ctx, copies, head.Epoch)
 		return unlisted
 	}
+	replicas := make(map[atoll.SegmentID][]stream.Copy, len(segs))
+	for _, cp := range copies {
+		replicas[cp.Seg] = append(replicas[cp.Seg], cp)
+	}
 	for _, seg := range segs {
 		if !c.session.Valid() {
 			return fmt.Errorf("delete segment %v: %w", seg, atoll.ErrFenced)
@@ -283,8 +287,8 @@ func (c *Controller) deleteMedium(ctx context.Context, m catalog.Medium) error {
 			c.freeReplicas(ctx, copies, head.Epoch)
 			return fmt.Errorf("delete segment %v: %w", seg, err)
 		}
-		for _, cp := range copies { // also those of former members
-			if cp.Seg == seg && !slices.Contains(c.cat.State().CopysetOf(seg).Nodes, cp.Node) {
+		for _, cp := range replicas[seg] { // also those of former members
+			if !slices.Contains(c.cat.State().CopysetOf(seg).Nodes, cp.Node) {
 				if err := c.nodes.DeleteCopy(ctx, cp.Node, seg, head.Epoch); err != nil {
 					c.freeReplicas(ctx, copies, head.Epoch)
 					return fmt.Errorf("delete segment %v on node %v: %w", seg, cp.Node, err)

@@ -210,8 +210,6 @@ func (h *Healer) list(ctx context.Context, ids []atoll.NodeID, sets map[atoll.Co
 		places <- struct{}{}
 		all.Go(func() {
 			defer func() { <-places }()
-			ctx, cancel := context.WithTimeout(ctx, listTime)
-			defer cancel()
 			list, err := h.opts.Nodes.ListNode(ctx, id, sets)
 			if err != nil {
 				if ctx.Err() == nil {
@@ -232,7 +230,4 @@ func (h *Healer) list(ctx context.Context, ids []atoll.NodeID, sets map[atoll.Co
 	return out
 }
 
-const (
-	listsAtOnce = 16
-	listTime    = 30 * time.Second
-)
+const listsAtOnce = 16

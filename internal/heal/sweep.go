@@ -41,9 +41,7 @@ func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, last
 	if now == last.stamp && len(last.strays) == 0 {
 		return last
 	}
-	listing, cancel := context.WithTimeout(ctx, listTime)
-	defer cancel()
-	list, err := h.opts.Nodes.ListNode(listing, id, nil)
+	list, err := h.opts.Nodes.ListNode(ctx, id, nil)
 	if err != nil {
 		return last
 	}

@@ -154,7 +154,8 @@ func (w *worker) pass(ctx context.Context, st *catalog.State, sets []catalog.Cop
 		}
 		v.jobs = slices.DeleteFunc(v.jobs, func(j job) bool { return !failed[j.seg] || w.ignore(ctx, known, j.seg) })
 		w.forgetFailures(func(seg atoll.SegmentID) bool {
-			return set.Contains(seg) && !slices.ContainsFunc(v.jobs, func(j job) bool { return j.seg == seg })
+			_, pending := slices.BinarySearchFunc(v.jobs, seg, func(j job, seg atoll.SegmentID) int { return compare(j.seg, seg) })
+			return set.Contains(seg) && !pending
 		})
 		finished := w.finish(ctx, set, v)
 		if progress = progress || finished; finished || copied || len(v.jobs) > 0 {

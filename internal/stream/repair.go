@@ -223,7 +223,9 @@ func (n *Nodes) ListNode(ctx context.Context, id atoll.NodeID, sets map[atoll.Co
 	}
 	var list []wire.SegmentInfo
 	for after := (atoll.SegmentID{}); ; {
-		page, err := node.List(ctx, after, 1000)
+		asking, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+		page, err := node.List(asking, after, 1000)
+		cancel()
 		if err != nil {
 			return list, fmt.Errorf("list segments of node %v: %w", id, err)
 		}
