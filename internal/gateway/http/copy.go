@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	nethttp "net/http"
+	"strings"
 	"syscall"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -202,6 +203,9 @@ func (t *transfer) dir(a *fs.Attr, p place, m fs.Make, set fs.Set) error {
 		return t.attributes(a.Ino, p.attr.Ino, set)
 	}
 	err := t.source.children(a.Ino, func(ch child) error {
+		if t.objects && strings.HasPrefix(ch.name, scratchPrefix) { // The version was taken during a restore.
+			return nil
+		}
 		in, err := t.to.c.Lookup(p.attr.Ino, ch.name)
 		if err != nil && err != fs.ErrNotExist {
 			return err

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/medium/fs"
@@ -74,22 +73,34 @@ func (r *restorer) tree(a *fs.Attr, current place) (err error) {
 	if len(missing) > 0 {
 		target, names = place{dir: base.attr.Ino, name: missing[0]}, missing
 	}
+	if len(missing) > 1 {
+		if _, err := r.to.c.Lookup(target.dir, target.name); err == nil {
+			return fmt.Errorf("%s is no longer a directory; remove it first: %w", target.name, atoll.ErrExist)
+		}
+	}
 	finishing := *r.to // The renames and the cleanup go on without the client.
 	finishing.ctx = context.WithoutCancel(r.to.ctx)
-	return r.to.alone(func() error {
+	free, err := r.to.c.StatFS(base.attr.Ino)
+	if err != nil {
+		return err
+	}
+	overQuota := false
+	err = r.to.alone(func() error {
 		top, err := r.prepare(a, current, scratch, names)
 		if err != nil {
+			overQuota = errors.Is(err, fs.ErrQuota)
 			return errors.Join(err, finishing.removeScratch(scratch))
 		}
 		err = errors.Join(finishing.merge(top, target), finishing.removeScratch(scratch))
 		if err == nil && len(missing) == 0 { // The removal has changed the directory's time.
 			_, err = r.to.c.SetAttr(finishing.ctx, base.attr.Ino, fs.Set{Fields: fs.SetMtime, Mtime: a.Mtime})
 		}
-		if err != nil {
-			return api.WithHint(fmt.Errorf("was restored only in part: %w", err), "repeat the restore")
-		}
-		return nil
+		return restoredInPart(err)
 	}, scratch)
+	if overQuota && len(missing) == 0 {
+		return r.inPlace(a, current, free)
+	}
+	return err
 }
 
 // prepare makes the scratch directory, and in it a durable draft of a at the path names. It returns the first of them.

@@ -94,4 +94,13 @@ func TestFailedRestoreChangesNothing(t *testing.T) {
 	if _, err := tree.Stat(ctx, scratch); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("the scratch directory: %v", err)
 	}
+
+	put("new", changed...)
+	no(t, now.SetQuota(inode("d"), fs.Quota{Bytes: 750_000})) // It holds the nine files, and three more.
+	no(t, version.CopyTo(ctx, "d", tree, "d"))
+	for _, p := range changed {
+		if read(t, tree, p) != read(t, version, p) {
+			t.Errorf("%s is not restored under a quota", p)
+		}
+	}
 }
