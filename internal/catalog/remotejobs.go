@@ -104,7 +104,8 @@ func (c *Catalog) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, err
 	if j.Created = now(); j.ID == "" {
 		j.ID = string(j.Kind) + "-" + c.mark()[:10]
 	}
-	if j.Kind == JobCopy && c.State().RemoteCopies[RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}].Last.ID == "" {
+	firstCopy := j.Kind == JobCopy && c.State().RemoteCopies[RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}].Last.ID == ""
+	if firstCopy && c.State().Cluster.Level >= LevelSharedClones {
 		m, _ := c.Medium(ctx, j.Medium) // Without the list, relatives may send the same data at once.
 		for _, a := range m.Ancestors {
 			j.Ancestors = append(j.Ancestors, a.Medium)

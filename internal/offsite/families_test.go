@@ -70,6 +70,10 @@ func TestFamilyIsStoredAndRestoredOnce(t *testing.T) {
 		if len(versions.GetVersions()) != 1 || fresh.record("b").Parent.Medium != fresh.record("golden").ID {
 			t.Errorf("b is a clone of %v, with the versions %v: %v", fresh.record("b").Parent, versions, err)
 		}
+		versions, err = fresh.api.Versions.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: "golden"})
+		if len(versions.GetVersions()) != 1 {
+			t.Errorf("golden has the versions %v, not only the copied one: %v", versions, err)
+		}
 	})
 }
 

@@ -12,7 +12,8 @@ import (
 // copyOrigins stores what the version of a clone has inherited, and then lets the copies of its relatives start.
 func (r *Runner) copyOrigins(ctx context.Context, store *Store, j *job, src *source) error {
 	err := r.copyOrigin(ctx, store, j, src)
-	if err != nil && !isTransient(err) && ctx.Err() == nil && !errors.Is(err, atoll.ErrNoSpace) {
+	lasting := !isTransient(err) || errors.Is(err, atoll.ErrUnavailable) && j.Failures >= stuckAfter
+	if err != nil && lasting && ctx.Err() == nil && !errors.Is(err, atoll.ErrNoSpace) {
 		// The clone may have overwritten the pages that cannot be read.
 		r.warn(ctx, j, fmt.Sprintf("it is copied without its parent: %v", err))
 		err = nil

@@ -49,7 +49,7 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 	} else if settings.Incomplete.Of(rec) != "" { // Otherwise an earlier attempt has filled the medium.
 		err = r.fill(ctx, store, j, rec, c)
 	}
-	if j.Temporary && (err == nil || lostCopy(err)) { // Its clones report what that means for them.
+	if j.Temporary && (err == nil || unusableBase(err)) { // Its clones report what that means for them.
 		return r.removeIncomplete(ctx, j)
 	}
 	if err != nil {

@@ -93,6 +93,18 @@ func (v *versionRestore) attach(ctx context.Context, clone atoll.MediumID, to me
 	return v.cat.SetParent(ctx, clone, v.rec.ID, to.Number, to.Size)
 }
 
+// deleteOrigins deletes the versions that were restored only for clones, whose pins keep the data.
+// Their owner may have deleted them long ago.
+func (v *versionRestore) deleteOrigins(ctx context.Context, earlier []Copy) error {
+	origins := filter(earlier, func(c Copy) bool { return c.Hidden })
+	if len(origins) == 0 || v.job.Temporary {
+		return nil
+	}
+	return v.deleteVersions(ctx, v.rec, func(x medium.Version) bool {
+		return slices.ContainsFunc(origins, func(c Copy) bool { return c.ID == x.Props[propCopy] })
+	})
+}
+
 // checkParent ends the job of a clone whose parent's restore has failed and can resume. After damage or
 // a cancellation, the clone goes on without it.
 func (r *Runner) checkParent(j *job, rec catalog.Medium) error {

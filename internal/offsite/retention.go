@@ -156,6 +156,9 @@ func (p *retentionPass) prune(ctx context.Context, old []Copy, state catalog.Rem
 	failed, done := p.pruned[family]
 	if !done {
 		_, failed = p.store.Prune(ctx, remote.PruneOptions{Medium: old[0].Medium})
+		if old[0].Origin != "" && errors.Is(failed, atoll.ErrBusy) {
+			failed = nil // Relatives are being copied, and the next prune of any of them frees the space.
+		}
 		p.pruned[family] = failed
 	}
 	if state.Damage.Copies > 0 || errors.Is(failed, atoll.ErrCorrupt) {

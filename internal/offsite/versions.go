@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/remote"
+	"github.com/atollstore/atoll/internal/remote/objstore"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
@@ -88,7 +89,9 @@ func (v *versionRestore) run(ctx context.Context, last Copy) error {
 		case i < pending && !c.Hidden || v.filled:
 			err = errors.New("an earlier attempt could not read it")
 		default:
-			if err = v.restoreVersion(ctx, c); err != nil && !lostCopy(err) {
+			err = v.restoreVersion(ctx, c)
+			skip := lostCopy(err) || c.Hidden && unusableBase(err)
+			if err != nil && !skip {
 				return err
 			}
 		}
@@ -97,7 +100,10 @@ func (v *versionRestore) run(ctx context.Context, last Copy) error {
 			v.job.note("left out the earlier version %s: %v", c.Label(), err)
 		}
 	}
-	if err := v.restoreLast(ctx, last, restored[last.ID]); err != nil || !v.job.Versions {
+	if err := v.restoreLast(ctx, last, restored[last.ID]); err != nil {
+		return err
+	}
+	if err := v.deleteOrigins(ctx, earlier); err != nil || !v.job.Versions {
 		return err
 	}
 	return v.restoreMarks(ctx, append(earlier, last), last.Meta.Marks)
@@ -122,6 +128,9 @@ func (v *versionRestore) restoreLast(ctx context.Context, last Copy, restored bo
 func lostCopy(err error) bool {
 	return errors.Is(err, atoll.ErrCorrupt) || errors.Is(err, atoll.ErrNotExist)
 }
+
+// unusableBase reports whether a restore has to do without a copy that would only have saved space or time.
+func unusableBase(err error) bool { return lostCopy(err) || errors.Is(err, objstore.ErrArchived) }
 
 // earlierCopies returns one copy of each version before last, an intact one if there is any, given
 // the oldest first. Of several versions with the same name, only the newest keeps it.
@@ -190,7 +199,7 @@ func (v *versionRestore) lease(ctx context.Context, list Listing) {
 // restoreVersion makes the next version, from the changes since the base if it can.
 func (v *versionRestore) restoreVersion(ctx context.Context, c Copy) error {
 	err := v.write(ctx, c, v.base)
-	if v.base.Number != 0 && lostCopy(err) { // The store may have lost only the base's copy.
+	if v.base.Number != 0 && unusableBase(err) { // The store may have lost only the base's copy.
 		err = v.write(ctx, c, medium.Version{})
 	}
 	if remote.FoundDamage(err) {
