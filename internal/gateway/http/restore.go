@@ -89,7 +89,7 @@ func (r *restorer) tree(a *fs.Attr, current place) (err error) {
 		top, err := r.prepare(a, current, scratch, names)
 		if err != nil {
 			overQuota = errors.Is(err, fs.ErrQuota)
-			return errors.Join(err, finishing.removeScratch(scratch))
+			return errors.Join(fmt.Errorf("nothing was restored: %w", err), finishing.removeScratch(scratch))
 		}
 		err = errors.Join(finishing.merge(top, target), finishing.removeScratch(scratch))
 		if err == nil && len(missing) == 0 { // The removal has changed the directory's time.
