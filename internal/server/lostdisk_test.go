@@ -190,3 +190,17 @@ func writeAndLocate(t *testing.T, s *Server, name string) (nodes []atoll.NodeID)
 	}
 	return nodes
 }
+
+func TestReplacementOnTheWrongHost(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, func(t *testing.T) {
+		s := codedServer(t, 1)
+		for host, wrong := range map[string]bool{s.cat.State().Nodes[1].Host: false, "elsewhere": true} {
+			warnings := s.disks.ReplacementWarnings(catalog.Node{ID: 2, Host: host}, testDir(t))
+			if strings.Contains(fmt.Sprint(warnings), "is a disk of host "+host) != wrong {
+				t.Errorf("for a node of %s: %q", host, warnings)
+			}
+		}
+	})
+}
