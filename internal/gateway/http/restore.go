@@ -80,10 +80,6 @@ func (r *restorer) tree(a *fs.Attr, current place) (err error) {
 	}
 	finishing := *r.to // The renames and the cleanup go on without the client.
 	finishing.ctx = context.WithoutCancel(r.to.ctx)
-	free, err := r.to.c.StatFS(base.attr.Ino)
-	if err != nil {
-		return err
-	}
 	overQuota := false
 	err = r.to.alone(func() error {
 		top, err := r.prepare(a, current, scratch, names)
@@ -98,7 +94,7 @@ func (r *restorer) tree(a *fs.Attr, current place) (err error) {
 		return restoredInPart(err)
 	}, scratch)
 	if overQuota && len(missing) == 0 {
-		return r.inPlace(a, current, free)
+		return r.inPlace(a, current)
 	}
 	return err
 }

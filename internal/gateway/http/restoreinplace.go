@@ -9,9 +9,17 @@ import (
 
 // inPlace restores a directory file by file, for a quota that cannot hold all drafts beside the files that they
 // replace. It changes nothing unless a rehearsal succeeds.
-func (r *restorer) inPlace(a *fs.Attr, current place, free fs.Space) error {
-	if err := r.rehearse(a, current, &free); err != nil {
-		return err
+func (r *restorer) inPlace(a *fs.Attr, current place) error {
+	var free fs.Space
+	_, err := r.to.c.Usage(r.to.ctx, current.attr.Ino) // This brings the totals of StatFS up to date.
+	if err == nil {
+		free, err = r.to.c.StatFS(current.attr.Ino)
+	}
+	if err == nil {
+		err = r.rehearse(a, current, &free)
+	}
+	if err != nil {
+		return fmt.Errorf("nothing was restored: %w", err)
 	}
 	clear(r.made)
 	return restoredInPart(r.one(a, current))
