@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host/hosttest"
 )
@@ -203,6 +204,12 @@ func (w *world) loseDisk() {
 		return
 	}
 	concurrently(doomed, w.forget)
+	for _, m := range doomed {
+		if err := w.deleteMedium(m.name); errors.Is(err, atoll.ErrUnavailable) { // The disk may list a protected version.
+			w.declareLost(d, doomed)
+			return
+		}
+	}
 	w.deleteUnknownMedia()
 	w.replace(d)
 	w.covered("lost disk")
