@@ -41,6 +41,7 @@ type admission struct {
 	freeing   atomic.Int64 // freeing is the sum of the bytes that the claims are about to discard.
 	dirty     *Claim       // dirty claims space for the write-back cache.
 	exhausted atomic.Bool  // An admitted write has waited in vain, and none succeeded since.
+	timedOut  atomic.Int64 // A wait last outlasted spaceWait at this time, in Unix nanoseconds.
 	mu        struct {
 		sync.Mutex
 		owed  int64 // owed is the volume's part of Pool.owed.

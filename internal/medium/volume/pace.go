@@ -140,7 +140,9 @@ func (h *hope) more(v *Volume, err error) bool {
 	if h.since.IsZero() {
 		h.since, h.coming = now, now
 	}
-	if now.Sub(h.since) <= spaceWait && v.pool.coming(v.ctx, v).covers(1) {
+	if now.Sub(h.since) > spaceWait {
+		v.admission.timedOut.Store(now.UnixNano())
+	} else if !v.opensWithoutSpace(now) && v.pool.coming(v.ctx, v).covers(1) {
 		h.coming = now
 		return true
 	}
@@ -149,6 +151,12 @@ func (h *hope) more(v *Volume, err error) bool {
 	}
 	v.admission.exhausted.Store(true)
 	return false
+}
+
+// opensWithoutSpace reports whether the volume has written nothing yet, and has just waited for spaceWait in vain. The opening
+// of an index tries several writes, and its readers must not wait as long for each.
+func (v *Volume) opensWithoutSpace(now time.Time) bool {
+	return v.reclaim.wrote.Load() == 0 && now.UnixNano()-v.admission.timedOut.Load() < int64(spaceWait)
 }
 
 // untilSpace tries again what failed with err, as long as there is hope.
