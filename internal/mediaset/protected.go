@@ -89,7 +89,7 @@ func (v *Set) manifestLost(ctx context.Context, head catalog.Head, failure error
 	left := slices.DeleteFunc(slices.Clone(members), func(id atoll.NodeID) bool { return st.Nodes[id].State == catalog.NodeRemoved })
 	_, hasLoss := controller.LossOf(st, head.Medium)
 	missesRemoved := errors.Is(failure, atoll.ErrUnavailable) && (hasLoss || len(left) < len(members))
-	return len(left) == 0 || missesRemoved && controller.OnlyRemovedAreMissing(st)
+	return missesRemoved && controller.OnlyRemovedAreMissing(st)
 }
 
 // Purge deletes a medium in the trash permanently. It returns ErrNotExist if the medium is not there, and

@@ -648,7 +648,7 @@ func (m *Medium) appendOwnAll(ctx context.Context, lane catalog.Lane, list []own
 // readOwn reads a record of this package and checks it against its reference.
 func (m *Medium) readOwn(ctx context.Context, r Ref) ([]byte, error) {
 	p, err := readRecord(ctx, m.opts.Nodes, m.id, r)
-	return p, m.orLost(r.segment(m.id), err)
+	return p, m.opts.orLost(r.segment(m.id), err)
 }
 
 // manifest returns the manifest in force. It is never changed.

@@ -128,7 +128,7 @@ func (r *replayer) segment(ctx context.Context, s catalog.Sealed, from atoll.Blo
 		err = fmt.Errorf("batches end at block %d of %d: %w", at, s.Length, atoll.ErrCorrupt)
 	}
 	if err != nil {
-		return fmt.Errorf("replay segment %v: %w", s.Seg, r.m.orLost(s.Seg, err))
+		return fmt.Errorf("replay segment %v: %w", s.Seg, r.m.opts.orLost(s.Seg, err))
 	}
 	return nil
 }

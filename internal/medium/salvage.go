@@ -154,11 +154,11 @@ func (m *Medium) fenceReplicas(ctx context.Context, seg atoll.SegmentID, members
 }
 
 // orLost turns the error of a read into ErrCorrupt if all of the segment's disks were declared lost.
-func (m *Medium) orLost(seg atoll.SegmentID, err error) error {
+func (o *Options) orLost(seg atoll.SegmentID, err error) error {
 	if !errors.Is(err, atoll.ErrUnavailable) {
 		return err
 	}
-	st := m.opts.Nodes.State()
+	st := o.Nodes.State()
 	members := st.CopysetOf(seg).Nodes
 	remains := func(id atoll.NodeID) bool { return st.Nodes[id].State != catalog.NodeRemoved }
 	if len(members) == 0 || slices.ContainsFunc(members, remains) {

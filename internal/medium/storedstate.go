@@ -13,7 +13,10 @@ func StoredState(ctx context.Context, opts Options, rec catalog.Medium, head cat
 	if head.Manifest == nil {
 		return State{}, nil
 	}
-	man, err := loadRoot(rec.ID, fromBlockRef(head.Manifest), newForeign(opts, rec.ID).fetch(ctx))
+	man, err := loadRoot(rec.ID, fromBlockRef(head.Manifest), func(r Ref) ([]byte, error) {
+		p, err := readRecord(ctx, opts.Nodes, rec.ID, r)
+		return p, opts.orLost(r.segment(rec.ID), err)
+	})
 	if err != nil {
 		return State{}, fmt.Errorf("read the manifest of medium %v: %w", rec.ID, err)
 	}
