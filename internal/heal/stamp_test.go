@@ -45,7 +45,7 @@ func TestIdleNodeIsNotListed(t *testing.T) {
 			d.t.Errorf("an idle node was listed %d times", node.lists.Load())
 		}
 
-		extra := atoll.SegmentID{Medium: d.seg.Medium + 1, Ordinal: 1, Copyset: d.set.ID}
+		extra := atoll.SegmentID{Medium: d.seg.Medium, Ordinal: 100, Copyset: d.set.ID}
 		d.must(node.Create(d.t.Context(), extra, 1, 64))
 		if heldLater() != held+64*atoll.BlockSize {
 			d.t.Error("a new segment is not reported")

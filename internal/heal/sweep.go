@@ -48,6 +48,7 @@ func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, last
 	st := h.opts.Catalog.State()
 	next := map[atoll.SegmentID]time.Time{}
 	ripe := map[atoll.CopysetID][]wire.SegmentInfo{}
+	heads := lookup{}
 	for _, c := range list {
 		if !isStray(st, id, c.Seg) && !isEmpty(c) {
 			continue
@@ -57,7 +58,10 @@ func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, last
 		if next[c.Seg].IsZero() {
 			next[c.Seg] = time.Now()
 		}
-		if time.Since(next[c.Seg]) >= h.opts.Grace && len(set.Moves) == 0 {
+		due := time.Since(next[c.Seg]) >= h.opts.Grace
+		if due && !isStray(st, id, c.Seg) && isKnown(h.head(ctx, heads, c.Seg.Medium)) {
+			delete(next, c.Seg) // A later deletion of its medium lists it.
+		} else if due && len(set.Moves) == 0 {
 			ripe[set.ID] = append(ripe[set.ID], c)
 		}
 	}
@@ -66,6 +70,9 @@ func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, last
 	}
 	return swept{now, next}
 }
+
+// isKnown reports whether the catalog has answered with a head.
+func isKnown(head *catalog.Head) bool { return head != nil && head.Medium != 0 }
 
 // isEmpty reports whether nothing was written to a replica. A disk that hung may have created it after its medium's deletion.
 func isEmpty(c wire.SegmentInfo) bool { return c.Length == 0 && !c.Damaged }
