@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -95,6 +96,9 @@ func createMarked(t *testing.T, s *Server, prefix, redundancy string) marked {
 	defer opened.Leave()
 	noError(t, opened.Engine.(*db.DB).Update(t.Context(), func(tx *db.Tx) error {
 		tx.Set(m.texts[prefix+"key"], db.Raw(m.texts[prefix+"value"]), false)
+		filler := make([]byte, 512<<10) // A tiny medium is not worth encoding.
+		_, _ = rand.NewChaCha8([32]byte{}).Read(filler)
+		tx.Set([]byte("filler"), db.Raw(filler), false)
 		return nil
 	}))
 	return m
