@@ -109,7 +109,9 @@ func TestRemoteRules(t *testing.T) {
 		s.atoll("remote", "rule", "run", "pg")
 		version = s.awaitGroup(version, "pg/data", "pg/wal")
 	}
-	if copies := s.copies("vault"); len(copies) != 6 {
+	// "remote schedule" takes its media one by one, so the leader may have copied a scheduled version before the group.
+	copies := slices.DeleteFunc(s.copies("vault"), func(c copyJSON) bool { return c.Version == 1 })
+	if len(copies) != 6 {
 		t.Errorf("want the schedule's group, and the rule's first and last: %+v", copies)
 	}
 	stop()
