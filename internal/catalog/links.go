@@ -37,7 +37,7 @@ func (p *Process) Responsive() bool { return p.Probes && !p.Challenged && !p.Dut
 
 // linkRank says how badly a server is connected. Earlier fields weigh more, and 0 is best.
 type linkRank struct {
-	fewNodes int // fewNodes is 1 if the server reaches at most half of the nodes.
+	fewNodes int // fewNodes is 1 if the server reaches at most half of the servers that have nodes.
 	isolated int // isolated is 1 if its links to at least half of the responsive servers are broken.
 	broken   int // broken counts the broken links to servers that are not isolated.
 }
@@ -86,17 +86,19 @@ func (st *State) Links() Links {
 	return l
 }
 
+// reachesFewNodes counts each server's nodes as one. Otherwise a server with half of all disks would
+// rank best when no other can reach it.
 func (st *State) reachesFewNodes(p *Process) bool {
-	up, reached := 0, 0
+	up, reached := map[string]bool{}, 0
 	for _, n := range st.Nodes {
-		if n.Up && n.State == NodeActive {
-			up++
+		if n.Up && n.State == NodeActive && !up[n.Addr] {
+			up[n.Addr] = true
 			if p.Reaches(n.Addr) {
 				reached++
 			}
 		}
 	}
-	return 2*reached <= up
+	return 2*reached <= len(up)
 }
 
 // ReadQuorums says how many members of each copyset a reader of a medium must reach.
@@ -151,7 +153,7 @@ func (l Links) Better(than atoll.UUID, id atoll.MediumID, need ReadQuorums) *Pro
 // Outranked reports whether some gateway is better connected than the given server.
 func (l Links) Outranked(server atoll.UUID) bool { return l.Better(server, 0, nil) != nil }
 
-// ReachesFewNodes reports whether broken links keep a server from half of the nodes or more.
+// ReachesFewNodes reports whether broken links keep a server from the nodes of half of the servers or more.
 func (l Links) ReachesFewNodes(server atoll.UUID) bool { return l.ranks[server].fewNodes > 0 }
 
 // CutOff reports whether a server reaches few nodes or few servers, while some gateway is better connected.

@@ -51,6 +51,14 @@ func TestWhichPrimaryHandsOver(t *testing.T) {
 	}
 }
 
+func TestManyDisksDoNotAttractMedia(t *testing.T) {
+	st := linkedState("abc", []string{"ba", "ca"})
+	st.Nodes[1], st.Nodes[2] = st.Nodes['a'], st.Nodes['a']
+	if links := st.Links(); !links.Outranked(atoll.UUID{'a'}) || links.Outranked(atoll.UUID{'b'}) {
+		t.Error("media go to the server that no other reaches")
+	}
+}
+
 func TestMediaDoNotBounce(t *testing.T) {
 	const servers = "abcde"
 	rng := rand.New(rand.NewPCG(1, 2))
