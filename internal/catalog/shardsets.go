@@ -48,8 +48,10 @@ func (c *Catalog) shardCopyset(ctx context.Context, like Copyset, data int) (set
 	set = Copyset{ID: id, Nodes: like.Nodes, Version: 1, Retired: true, Class: like.Class, Data: data}
 	t.Then, t.Read = append(t.Then, Op{Key: copysetKey(id), Value: encode(w, set)}), []string{copysetKey(id)}
 	res, ok, err := c.commit(ctx, w, t)
-	if err == nil {
+	if ok {
 		set.Rev = res.Rev
+		c.await(ctx, res.Rev)
+	} else if err == nil {
 		c.await(ctx, res.Got[0].Mod)
 	}
 	return set, ok, err
