@@ -26,6 +26,7 @@ const (
 	FileIndex      Name = "file-index"
 	Inodes         Name = "inodes"
 	SegmentIndexes Name = "segment-indexes"
+	SegmentTables  Name = "segment-tables"
 	Imports        Name = "imports"
 	Copies         Name = "copies"
 )
@@ -69,7 +70,8 @@ func table() []row {
 		{FileIndex, cache, 30},
 		{Inodes, cache, 10},
 		{SegmentIndexes, cache, 20},
-		{Copies, cache, 10}, // This covers what was read from open copies in stores.
+		{SegmentTables, cache, 20}, // This covers remaps, and what clones and versions have read of segment tables.
+		{Copies, cache, 10},        // This covers what was read from open copies in stores.
 		// Imports covers the records that imports sort. They are written out only as more arrive, so the limit is
 		// what requests and buffers always leave.
 		{Imports, cache, 12},

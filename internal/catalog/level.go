@@ -23,7 +23,8 @@ import (
 //	6  rules for copies to remotes; disk classes; e-mail addresses as user names;
 //	   buckets, which are file systems of format 3, and access keys
 //	7  split copysets; a minimum of replicas; ranges of abandoned segments in heads;
-//	   exclusive volumes and mounts; access keys on standby; options of rules; clones that share data in stores
+//	   exclusive volumes and mounts; access keys on standby; options of rules; clones that share data in stores;
+//	   segment tables with deltas
 const Level = 7
 
 // LevelFieldExpiry is the level from which hash fields can expire.
@@ -56,6 +57,9 @@ const LevelS3 = 6
 
 // LevelSplitCopysets is the level from which a copyset can be split.
 const LevelSplitCopysets = 7
+
+// LevelTableDeltas is the level from which a segment table has deltas, and lists the targets of its remaps.
+const LevelTableDeltas = 7
 
 // LevelRoster is the level from which disks and logs list the cluster's nodes. A restored catalog awaits those that it
 // does not know, in records that an older server could not take over.

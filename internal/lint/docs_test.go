@@ -23,6 +23,8 @@ var formats = []struct{ title, file string }{
 	{"Disks: progress of the scrub", "internal/node/scrub.go"},
 	{"Disks: the list of nodes", "internal/disks/roster.go"},
 	{"Media: manifest, notes", "internal/medium/format.go"},
+	{"Media: the segment table", "internal/medium/tableformat.go"},
+	{"Media: remaps", "internal/medium/remap.go"},
 	{"Media: coded segments", "internal/medium/encode.go"},
 	{"Media: encryption", "internal/crypt/format.go"},
 	{"Volumes: the map", "internal/medium/volume/format.go"},

@@ -73,7 +73,8 @@ type Set struct {
 
 	mounts atomic.Pointer[MountLister]
 
-	cache *volume.Cache
+	cache  *volume.Cache
+	tables *medium.Cache
 	// databases and files are the memory that all databases and all file systems share.
 	databases *db.Memory
 	files     *fs.Memory
@@ -112,6 +113,8 @@ func New(o Options) *Set {
 	v.cat, v.nodes, v.session, v.note, v.stopping, v.log = o.Catalog, o.Nodes, o.Session, o.Note, o.Stopping, o.Log
 	v.volumeMetrics = volume.NewMetrics(o.Registry)
 	v.files = fs.MemoryFrom(o.Memory)
+	v.tables = medium.NewCache()
+	o.Memory.Share(budget.SegmentTables).SetCache(v.tables)
 	if o.Demo {
 		v.sweep = time.Second
 	}
@@ -131,7 +134,7 @@ func New(o Options) *Set {
 func (v *Set) MediumOptions() medium.Options {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return medium.Options{Catalog: v.cat, Nodes: v.nodes, Session: v.mu.session, Next: v.nextSession, Log: v.log,
+	return medium.Options{Catalog: v.cat, Nodes: v.nodes, Session: v.mu.session, Next: v.nextSession, Log: v.log, Cache: v.tables,
 		Metrics: v.opts.MediumMetrics, Streams: v.opts.StreamMetrics, Sweep: v.sweep, Keys: v.opts.Keys, ManifestAfter: v.opts.ManifestAfter}
 }
 

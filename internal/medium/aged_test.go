@@ -1,9 +1,7 @@
 package medium
 
 import (
-	"fmt"
 	"log/slog"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -19,9 +17,7 @@ import (
 // overwrites is how many compacted segments an aged medium has for each stored one.
 const overwrites = 10
 
-// aged returns the table of a medium with so many stored segments, after many random overwrites.
-// Its remaps are shorter than real ones, which changes their memory and nothing else.
-func aged(t testing.TB, stored int) *Medium {
+func emptyCatalog(t testing.TB) *catalog.Catalog {
 	store := kv.NewMemory(kv.MemoryOptions{})
 	t.Cleanup(func() { _ = store.Close() })
 	cat, err := catalog.OpenWith(t.Context(), store.Client("test"), catalog.Options{Log: slog.New(slog.DiscardHandler)})
@@ -29,9 +25,14 @@ func aged(t testing.TB, stored int) *Medium {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { cat.Close() })
+	return cat
+}
+
+// aged returns the table of a medium with so many stored segments, after many random overwrites.
+func aged(t testing.TB, stored int) *Medium {
 	compacted := atoll.Ordinal(overwrites * stored)
 	next := compacted + atoll.Ordinal(stored) + 1
-	m := newMedium(Options{Catalog: cat}.withDefaults(), 1, catalog.Head{Medium: 1, Epoch: 1, Next: next})
+	m := newMedium(Options{Catalog: emptyCatalog(t)}.withDefaults(), 1, catalog.Head{Medium: 1, Epoch: 1, Next: next})
 	m.info.Store(&catalog.Medium{ID: 1, Policy: catalog.Policy{Segment: atoll.SegmentBlocks}})
 	m.mu.man = &manifest{Medium: 1}
 	for o := compacted + 1; o < next; o++ {
@@ -41,8 +42,7 @@ func aged(t testing.TB, stored int) *Medium {
 	for o := atoll.Ordinal(1); o <= compacted; o++ {
 		to := compacted + 1 + o%atoll.Ordinal(stored)
 		ref := Ref{Ordinal: to, Copyset: 1, Blocks: 1}
-		m.table.set(o, entry{State: stateVirtual, Copyset: 1, Length: atoll.SegmentBlocks, Remap: ref, Removed: true})
-		m.table.setRemap(o, ref, newRemap(1, o, []move{{Blocks: 64, Ordinal: to}}))
+		m.table.set(o, entry{State: stateVirtual, Copyset: 1, Length: atoll.SegmentBlocks, Remap: ref, Targets: []target{{to, 64}}, Removed: true})
 		m.table.count(o, 64)
 	}
 	checkpointInMemory(t, m)
@@ -56,6 +56,9 @@ func checkpointInMemory(t testing.TB, m *Medium) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	for o := range d.remaps { // The last segment takes those that leave theirs.
+		d.remaps[o], d.placed[o] = &remap{targets: m.table.targets(o)}, Ref{Ordinal: next - 1, Copyset: 1, Blocks: 1}
+	}
 	m.adopt(d, Ref{}, time.Time{})
 	m.adopted.Add(1)
 }
@@ -66,10 +69,10 @@ func TestWritersCountLargeTablesSeldom(t *testing.T) {
 			m := aged(t, stored)
 			for range 1000 {
 				time.Sleep(10 * time.Millisecond)
-				before := m.recent.stats.garbage.counted
+				before := m.recent.whole
 				m.Garbage()
-				if m.recent.stats.garbage.counted != before {
-					chunks += m.recent.stats.chunks
+				if m.recent.whole != before {
+					chunks += m.recent.chunks
 				}
 			}
 			ready := m.Garbage().Ready
@@ -86,16 +89,16 @@ func TestWritersCountLargeTablesSeldom(t *testing.T) {
 	}
 }
 
-func TestDraftLooksAtChangedChunks(t *testing.T) {
+func TestDraftLooksAtChangedSegments(t *testing.T) {
 	for _, stored := range []int{500, 5000} {
 		m := aged(t, stored)
 		m.table.count(7, -1)
 		_, d := written(t, m, &checkpoint{count: true})
 		entries := 0
-		for _, dc := range d.chunks {
-			entries += len(dc.entries)
+		for _, dc := range d.eachChunk {
+			entries += dc.changed.len()
 		}
-		if entries != chunkEntries {
+		if entries != 1 {
 			t.Errorf("one count of %d has changed, and the draft has %d entries", stored*(overwrites+1), entries)
 		}
 	}
@@ -109,24 +112,26 @@ func TestAgedTableEmpties(t *testing.T) {
 	for o := first; o < first+stored; o++ {
 		m.table.count(o, -10_000)
 	}
-	for _, i := range rng.Perm(stored)[:20] {
+	for _, i := range rng.Perm(stored - 1)[:20] {
 		target, left := first+atoll.Ordinal(i), atoll.BlockNo(0)
-		sources := slices.Sorted(maps.Keys(m.table.moved[target]))
+		sources := slices.Clone(m.table.moved[target])
 		for _, o := range sources {
 			dead := rng.IntN(64)
 			m.table.count(o, -dead)
 			left += atoll.BlockNo(64 - dead)
 		}
 		checkpointInMemory(t, m)
-		if got := m.table.at(target).likely(); got != left || m.LiveBytes() != m.Stats().Live {
-			t.Fatalf("segment %d has %d blocks in use, want %d; all have %d bytes, want %d", target, got, left, m.LiveBytes(), m.Stats().Live)
+		live := int64(0)
+		m.table.each(func(_ atoll.Ordinal, s *slot) { live += int64(s.live.Load()) * atoll.BlockSize })
+		if got := m.table.at(target).likely(); got != left || m.LiveBytes() != live {
+			t.Fatalf("segment %d has %d blocks in use, want %d; all have %d bytes, want %d", target, got, left, m.LiveBytes(), live)
 		}
 		for _, o := range sources {
 			m.table.count(o, -int(m.table.at(o).live.Load()))
 		}
 		other := atoll.Ordinal(overwrites * stored / 2) // Its remap alone keeps the target.
-		if r := m.table.at(other).remap.Load(); r != nil {
-			m.table.setRemap(other, Ref{Ordinal: target, Copyset: 1, Blocks: 1}, r)
+		if targets := m.table.targets(other); targets != nil {
+			m.table.setRemap(other, Ref{Ordinal: target, Copyset: 1, Blocks: 1}, targets)
 		}
 		for range 3 { // The sources go, then the remap, and then the target.
 			checkpointInMemory(t, m)
@@ -137,29 +142,17 @@ func TestAgedTableEmpties(t *testing.T) {
 	}
 }
 
-// BenchmarkAged measures the work on the segment table at 10 GiB, 1 TiB and 10 TiB.
-func BenchmarkAged(b *testing.B) {
-	for _, stored := range []int{160, 16_000, 160_000} {
-		b.Run(fmt.Sprint(stored), func(b *testing.B) {
-			m := aged(b, stored)
-			b.Run("count", func(b *testing.B) {
-				for b.Loop() {
-					m.Stats()
-				}
-			})
-			b.Run("write", func(b *testing.B) {
-				m.Garbage()
-				for b.Loop() {
-					m.Garbage()
-				}
-			})
-			b.Run("manifest", func(b *testing.B) {
-				b.ReportAllocs()
-				for b.Loop() {
-					m.table.count(m.own.head().Next-1, 1)
-					checkpointInMemory(b, m)
-				}
-			})
-		})
+func TestLargeManifestIsNoGarbage(t *testing.T) {
+	m := aged(t, 10)
+	holder, ref := m.own.head().Next-1, Ref{Copyset: 1, Blocks: atoll.MaxBatchBlocks}
+	ref.Ordinal = holder
+	for _, o := range append(slices.Clone(m.table.moved[holder]), holder) {
+		m.table.count(o, -int(m.table.at(o).live.Load()))
+	}
+	m.table.own(ref, 30)
+	checkpointInMemory(t, m)
+	_, d := written(t, m, nil)
+	if v, _ := m.judge(holder, m.table.at(holder), m.usual()); v.Live != 30*ref.Blocks || m.movable(d, ref) {
+		t.Errorf("a segment that is nearly full of the manifest has %d live blocks, and leaves: %t", v.Live, m.movable(d, ref))
 	}
 }

@@ -43,6 +43,7 @@ func (m *Medium) Check(ctx context.Context) error {
 	}
 	bad = append(bad, m.checkVersions(ctx)...)
 	bad = append(bad, m.checkMoved()...)
+	bad = append(bad, m.checkRemaps(ctx)...)
 	if err := errors.Join(bad...); err != nil {
 		return fmt.Errorf("check medium %v: %w", m.id, err)
 	}
@@ -117,7 +118,8 @@ func (m *Medium) doubt(s catalog.Sealed, id atoll.NodeID) {
 		m.table.rare[s.Seg.Ordinal] = r
 	}
 	if !slices.Contains(r.unverified, id) && len(r.unverified) < atoll.MaxCopies { // more do not help
-		r.unverified, c.dirty = append(slices.Clone(r.unverified), id), true
+		r.unverified = append(slices.Clone(r.unverified), id)
+		m.table.touch(s.Seg.Ordinal)
 	}
 }
 
@@ -125,7 +127,7 @@ func (m *Medium) doubt(s catalog.Sealed, id atoll.NodeID) {
 func (m *Medium) mendable() (list []catalog.Sealed) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		st, lane, copyset := s.get()
 		if st != stateLive && (st != stateOpen || lane == catalog.Shards) {
 			return
@@ -163,7 +165,7 @@ func (m *Medium) checkCopies(known []catalog.Sealed, copies []stream.Copy) (bad 
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		st, _, copyset := s.get()
 		live := s.live.Load()
 		if st == stateLive && (live < 0 || atoll.BlockNo(live) >= s.length) || st == stateDropped && live != 0 {
@@ -242,14 +244,14 @@ func (m *Medium) unmet(ctx context.Context, bad *[]error) (left []catalog.Pin) {
 	return left
 }
 
-// checkMoved looks at the remaps, and counts what keeps segments.
+// checkMoved counts what keeps segments.
 func (m *Medium) checkMoved() (bad []error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	own := map[atoll.Ordinal]int32{}
 	note := func(r Ref) {
 		if !r.IsZero() {
-			own[r.Ordinal]++
+			own[r.Ordinal] += int32(r.Blocks)
 		}
 	}
 	note(m.mu.ref)
@@ -265,34 +267,66 @@ func (m *Medium) checkMoved() (bad []error) {
 			note(c.ref)
 		}
 	}
+	for _, d := range m.mu.man.Deltas {
+		note(d.Ref)
+	}
 	moved := map[atoll.Ordinal]int{}
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		st, _, _ := s.get()
-		r := s.remap.Load()
-		if r == nil != (st != stateVirtual) {
-			bad = append(bad, fmt.Errorf("segment %d in state %d, with a remap: %t: %w", o, st, r != nil, atoll.ErrCorrupt))
+		if s.remapAt.IsZero() != (st != stateVirtual) {
+			bad = append(bad, fmt.Errorf("segment %d in state %d, with a remap: %t: %w", o, st, !s.remapAt.IsZero(), atoll.ErrCorrupt))
 		}
-		if r != nil {
-			note(s.remapAt)
-			bad = append(bad, m.checkRemap(o, r, moved)...)
+		note(s.remapAt)
+		for _, to := range m.table.targets(o) {
+			moved[to.ordinal]++
 		}
 	})
 	m.table.each(func(o atoll.Ordinal, s *slot) {
 		if s.own != own[o] || len(m.table.moved[o]) != moved[o] {
-			bad = append(bad, fmt.Errorf("segment %d: %d records of the manifest counted, %d there; blocks of %d segments counted, of %d there: %w",
+			bad = append(bad, fmt.Errorf("segment %d: %d blocks of the manifest counted, %d there; blocks of %d segments counted, of %d there: %w",
 				o, s.own, own[o], len(m.table.moved[o]), moved[o], atoll.ErrCorrupt))
 		}
 	})
 	return bad
 }
 
-// checkRemap looks whether the places that a remap names can be.
-func (m *Medium) checkRemap(o atoll.Ordinal, r *remap, moved map[atoll.Ordinal]int) (bad []error) {
-	for to, n := range r.into() {
-		moved[to]++
-		if m.table.moved[to][o] != n {
-			bad = append(bad, fmt.Errorf("%d blocks of segment %d are in segment %d, %d counted: %w", n, o, to, m.table.moved[to][o], atoll.ErrCorrupt))
+// checkRemaps reads every remap from the nodes. It ends at the first that they cannot be asked for.
+func (m *Medium) checkRemaps(ctx context.Context) (bad []error) {
+	var list []atoll.Ordinal
+	m.mu.Lock()
+	for _, some := range m.table.remapsIn {
+		list = append(list, some...)
+	}
+	m.mu.Unlock()
+	err := eachInParallel(list, func(o atoll.Ordinal) error {
+		ref := m.table.remapRef(o)
+		if ref.IsZero() {
+			return nil
 		}
+		r, err := m.readRemap(ctx, o, ref)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		switch {
+		case m.table.remapRef(o) != ref: // A manifest has replaced it meanwhile.
+		case Damaged(err):
+			bad = append(bad, err)
+		case err != nil:
+			return err
+		default:
+			bad = append(bad, m.checkRemap(o, r)...)
+		}
+		return nil
+	})
+	if err != nil {
+		bad = append(bad, err)
+	}
+	return bad
+}
+
+// checkRemap looks whether the places that a remap names can be.
+func (m *Medium) checkRemap(o atoll.Ordinal, r *remap) (bad []error) {
+	if listed := m.table.targets(o); !slices.Equal(listed, r.targets) {
+		bad = append(bad, fmt.Errorf("the blocks of segment %d are in %v, but counted in %v: %w", o, r.targets, listed, atoll.ErrCorrupt))
 	}
 	for _, v := range r.runs {
 		s := m.table.at(v.Ordinal)

@@ -70,6 +70,17 @@ func (m *Medium) routing() routing {
 	return r
 }
 
+// OnHardDisks reports whether a segment that is being written has a replica of the class of hard disks.
+func (m *Medium) OnHardDisks() bool {
+	st := m.opts.Catalog.State()
+	for _, u := range m.own.head().Unsealed {
+		if u.Lane == catalog.Hot && st.CountInClass(st.CopysetOf(u.Seg).Nodes, "hdd") > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // knownAges returns what LearnAges has found for the present policy.
 func (m *Medium) knownAges() ages {
 	if a := m.ages.Load(); a != nil && a.after == m.Info().Policy.ColdAfter {
@@ -81,7 +92,7 @@ func (m *Medium) knownAges() ages {
 // holds reports whether a segment has blocks that were first written to a lane. Data is first written to the hot
 // lane, and the kind's map to the bulk lane.
 func (t *table) holds(o atoll.Ordinal, first catalog.Lane) bool {
-	for from := range t.moved[o] {
+	for _, from := range t.moved[o] {
 		if _, lane, _ := t.at(from).get(); lane == first {
 			return true
 		}
@@ -155,7 +166,7 @@ func (m *Medium) OffClassAfterMark() (some bool) {
 	r := m.routing()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		st, lane, _ := s.get()
 		recent := st == stateOpen && lane != catalog.Shards || st == stateLive && !m.before(&m.mu.man.Mark, lane, o)
 		dead := st == stateLive && s.live.Load() == 0 && s.own == 0 && s.hold.Load() == 0 && len(m.table.moved[o]) == 0
@@ -175,7 +186,7 @@ func (m *Medium) ClassSummary() (out catalog.ClassSummary) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	usual := m.usual()
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		st, lane, _ := s.get()
 		length := s.length
 		if st == stateOpen {
@@ -226,7 +237,7 @@ func (m *Medium) LearnAges(ctx context.Context) (err error) {
 	open := lowest(m.own.head(), catalog.Hot)
 	var list []catalog.Sealed
 	m.mu.Lock()
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		if st, lane, _ := s.get(); o >= a.below && o < open && st == stateLive && lane != catalog.Shards && m.table.hasData(o) {
 			list = append(list, catalog.Sealed{Seg: s.body(m.id, o).seg, Length: s.length})
 		}

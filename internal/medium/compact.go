@@ -90,9 +90,8 @@ const mergeShort = 32
 func (m *Medium) Victims(most int) []Victim {
 	t, usual := m.thresholds(), m.usual()
 	m.mu.Lock()
-	defer m.mu.Unlock()
 	var list, short []Victim
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		v, ok := m.judge(o, s, usual)
 		switch least := t.of(o, s); {
 		case !ok, least > 1:
@@ -103,6 +102,7 @@ func (m *Medium) Victims(most int) []Victim {
 			short = append(short, v)
 		}
 	})
+	m.mu.Unlock()
 	if len(short) >= mergeShort {
 		list = append(list, short...)
 	}
@@ -139,7 +139,7 @@ func (m *Medium) judge(o atoll.Ordinal, s *slot, usual atoll.BlockNo) (Victim, b
 	if st != stateLive || !m.before(&m.mu.man.Mark, lane, o) || s.hold.Load() != 0 || s.length == 0 {
 		return Victim{}, false
 	}
-	live := min(s.likely(), s.length)
+	live := s.needed()
 	if live == 0 && s.own == 0 && len(m.table.moved[o]) == 0 {
 		return Victim{}, false // the next manifest drops it as it is
 	}
@@ -184,7 +184,11 @@ func (m *Medium) Placed(ctx context.Context, o atoll.Ordinal, fn func(Placed) er
 	if err != nil {
 		return err
 	}
-	back, seg := m.inverse(o), from.seg
+	seg := from.seg
+	back, err := m.inverse(ctx, o)
+	if err != nil {
+		return fmt.Errorf("look at segment %v: %w", seg, err)
+	}
 	if from.shape.IsCoded() {
 		return m.placedCoded(ctx, from, back, fn)
 	}
@@ -257,13 +261,11 @@ type place struct {
 }
 
 // inverse lists what was moved into a segment, in the order of its blocks.
-func (m *Medium) inverse(o atoll.Ordinal) []place {
-	m.mu.Lock()
-	var from []*remap
-	for q := range m.table.moved[o] {
-		from = append(from, m.table.at(q).remap.Load())
+func (m *Medium) inverse(ctx context.Context, o atoll.Ordinal) ([]place, error) {
+	from, err := m.remapsInto(ctx, o)
+	if err != nil {
+		return nil, err
 	}
-	m.mu.Unlock()
 	var list []place
 	for _, r := range from {
 		for _, v := range r.moves() {
@@ -273,7 +275,7 @@ func (m *Medium) inverse(o atoll.Ordinal) []place {
 		}
 	}
 	slices.SortFunc(list, func(a, b place) int { return cmp.Compare(a.at, b.at) })
-	return list
+	return list, nil
 }
 
 // Move empties segment o: it copies the given runs, which lie in its bytes, to
@@ -293,7 +295,7 @@ func (m *Medium) Move(ctx context.Context, o atoll.Ordinal, live []Run) error {
 		return fmt.Errorf("compact segment %d of medium %v: %w", o, m.id, err)
 	}
 	defer func() { <-m.copies }()
-	c, err := m.copier(o, live)
+	c, err := m.copier(ctx, o, live)
 	if err != nil {
 		return err
 	}
@@ -311,13 +313,16 @@ func (m *Medium) Move(ctx context.Context, o atoll.Ordinal, live []Run) error {
 }
 
 // copier plans the copying of what lives in a segment.
-func (m *Medium) copier(o atoll.Ordinal, live []Run) (*copier, error) {
+func (m *Medium) copier(ctx context.Context, o atoll.Ordinal, live []Run) (*copier, error) {
 	from, length, err := m.victim(o)
 	if err != nil {
 		return nil, err
 	}
 	c := &copier{m: m, from: from, length: length, moves: map[atoll.Ordinal][]move{}}
-	if err := c.plan(live); err != nil {
+	if c.remaps, err = m.remapsInto(ctx, o); err == nil {
+		err = c.plan(live)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("compact segment %v: %w", from.seg, err)
 	}
 	return c, nil
@@ -384,7 +389,7 @@ func (m *Medium) commitMove(ctx context.Context, c *copier) error {
 			moves[o] = append(moves[o], some...)
 		}
 	}
-	err := m.writeManifest(ctx, &checkpoint{moved: &compaction{from: from, remaps: m.remapped(from, moves)}})
+	err := m.writeCompaction(ctx, &compaction{from: from}, moves)
 	for _, q := range list {
 		q.end(err)
 	}
@@ -411,6 +416,7 @@ type copier struct {
 	m      *Medium
 	from   body
 	length atoll.BlockNo
+	remaps map[atoll.Ordinal]*remap // These lead into the segment.
 	runs   []Run
 	pieces [][]piece // of each run
 	moves  map[atoll.Ordinal][]move
@@ -461,12 +467,12 @@ func (c *copier) find(r Run) (list []piece, err error) {
 		}
 		return []piece{{r.Block, r.Blocks}}, nil
 	}
-	s := c.m.table.at(r.Ordinal)
-	if s == nil || s.remap.Load() == nil {
+	remap := c.remaps[r.Ordinal]
+	if remap == nil {
 		return nil, fmt.Errorf("run %+v did not move here: %w", r, atoll.ErrInvalid)
 	}
 	for b, left := r.Block, r.Blocks; left > 0; {
-		o, at, n, ok := s.remap.Load().find(b)
+		o, at, n, ok := remap.find(b)
 		n = min(n, left)
 		if !ok || o != c.from.seg.Ordinal || at+n > c.length {
 			return nil, fmt.Errorf("run %+v: block %d is not here: %w", r, b, atoll.ErrInvalid)
@@ -583,29 +589,27 @@ func (c *copier) read(ctx context.Context, pieces []piece, dst []byte) error {
 	return nil
 }
 
-// remapped returns the new remaps of all segments that had blocks in those that
-// were emptied. moves tells where the blocks went.
-func (m *Medium) remapped(from []atoll.Ordinal, moves map[atoll.Ordinal][]move) map[atoll.Ordinal]*remap {
-	old := map[atoll.Ordinal]*remap{}
-	m.mu.Lock()
-	for _, o := range from {
-		old[o] = nil
-		for q := range m.table.moved[o] {
-			old[q] = m.table.at(q).remap.Load()
-		}
+// writeCompaction writes the manifest with the new remaps of all segments that had blocks in those that
+// were emptied. moves tells where the blocks went. The caller holds m.moves.
+func (m *Medium) writeCompaction(ctx context.Context, c *compaction, moves map[atoll.Ordinal][]move) error {
+	old, err := m.remapsInto(ctx, c.from...)
+	if err != nil {
+		return err
 	}
-	m.mu.Unlock()
-	made := map[atoll.Ordinal]*remap{}
+	for _, o := range c.from {
+		old[o] = nil
+	}
+	c.remaps = map[atoll.Ordinal]*remap{}
 	for q, r := range old {
 		moves := moves[q]
 		if r != nil {
 			for _, v := range r.moves() {
-				if !slices.Contains(from, v.Ordinal) {
+				if !slices.Contains(c.from, v.Ordinal) {
 					moves = append(moves, v)
 				}
 			}
 		}
-		made[q] = newRemap(m.id, q, moves)
+		c.remaps[q] = newRemap(m.id, q, moves)
 	}
-	return made
+	return m.writeManifest(ctx, &checkpoint{moved: c})
 }

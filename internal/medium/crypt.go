@@ -144,7 +144,7 @@ func (m *Medium) replayedSalt(h segment.Header) (crypt.Salt, error) {
 	default:
 		m.mu.Lock()
 		s.salt.Store(uint64(salt))
-		m.table.chunkOf(o).dirty = true
+		m.table.touch(o)
 		m.mu.Unlock()
 	}
 	if salt != 0 && m.key.Load() == nil {

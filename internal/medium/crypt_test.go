@@ -225,7 +225,7 @@ func TestNoSilentPlaintext(t *testing.T) {
 	if os.Getenv("ATOLL_ENCRYPTED") != "" {
 		tiertest.NotApplicable(t, "it begins with a cluster that is not encrypted")
 	}
-	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+	atLevel(t, catalog.LevelEncryption-1, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		ctx, o, stale := t.Context(), c.Owner("a"), c.Owner("stale")
 		o.Keys = c.Ledger.Keyring(mediumtest.KeyName)
 		rec := catalog.Medium{Name: "toy", Kind: catalog.KindDB, Size: atoll.MaxVolumeSize}

@@ -146,7 +146,7 @@ func (m *Medium) Encode(ctx context.Context, cargo []Cargo) (int, error) {
 	}
 	defer func() { <-m.encodes }()
 	e := encoder{m: m, code: policy.SealedCode(), class: policy.ShardClass()}
-	if err := e.load(cargo); err != nil || len(e.cargo) == 0 {
+	if err := e.load(ctx, cargo); err != nil || len(e.cargo) == 0 {
 		return 0, err
 	}
 	if err := e.run(ctx); err != nil {
@@ -190,12 +190,12 @@ func (e *encoder) from() (list []atoll.Ordinal) {
 func (e *encoder) bytes() int64 { return e.total.Bytes() }
 
 // load plans as much cargo as fits.
-func (e *encoder) load(cargo []Cargo) error {
+func (e *encoder) load(ctx context.Context, cargo []Cargo) error {
 	room := e.m.codeRoom()
 	blocks := atoll.BlockNo(0)
 	for i, one := range cargo {
 		data, pages := e.m.splitIndex(one)
-		c, err := e.m.copier(one.Ordinal, data)
+		c, err := e.m.copier(ctx, one.Ordinal, data)
 		if err != nil {
 			if i > 0 && errors.Is(err, atoll.ErrNotExist) {
 				continue // dropped meanwhile
@@ -281,16 +281,16 @@ func (e *encoder) commit(ctx context.Context) error {
 			return err
 		}
 	}
-	moved := &compaction{from: e.from(), remaps: e.remaps()}
+	moved := &compaction{from: e.from()}
 	if !e.seg.IsZero() {
 		moved.seg = e.seg
 		moved.coded = &entry{State: stateLive, Lane: catalog.Shards, Code: e.code, Copyset: e.seg.Copyset, Length: e.shape.Blocks(), Size: e.shape.Blocks()}
 	}
-	return m.writeManifest(ctx, &checkpoint{moved: moved})
+	return m.writeCompaction(ctx, moved, e.allMoves())
 }
 
-// remaps returns the new remaps of all segments that had blocks in the cargo.
-func (e *encoder) remaps() map[atoll.Ordinal]*remap {
+// allMoves returns where the blocks of the cargo went.
+func (e *encoder) allMoves() map[atoll.Ordinal][]move {
 	moves := map[atoll.Ordinal][]move{}
 	at := indexBlocks(len(e.runs))
 	for _, r := range e.runs {
@@ -302,7 +302,7 @@ func (e *encoder) remaps() map[atoll.Ordinal]*remap {
 			moves[o] = append(moves[o], some...)
 		}
 	}
-	return e.m.remapped(e.from(), moves)
+	return moves
 }
 
 // read fills dst with blocks of the coded segment.
@@ -485,7 +485,7 @@ func (m *Medium) uncoded() (u uncoded) {
 	defer m.mu.Unlock()
 	all := atoll.BlockNo(0)
 	usual := m.usual()
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		st, lane, _ := s.get()
 		if st != stateLive {
 			return
@@ -522,7 +522,7 @@ func (m *Medium) Miscoded(most int) (list []Victim) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	usual := m.usual()
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		wrong := s.code().Data != 0 && s.code() != r.code || r.mustMove(o, s)
 		if !(wrong && r.hasTarget(o, s)) && !(whole && (narrow(o, s) || m.refused(o))) {
 			return

@@ -42,7 +42,7 @@ type fallback struct {
 
 // candidate is a manifest to fall back to. Without one, it stands for the beginning of the log.
 type candidate struct {
-	*known
+	*foundManifest
 	head  catalog.Head    // The head lists the segments that came later.
 	reach uint64          // Replay gets to this sequence number.
 	cut   []atoll.Ordinal // Writes may be missing behind these segments.
@@ -123,7 +123,7 @@ func (f *fallback) choose(ctx context.Context, h catalog.Head) (*candidate, erro
 		if err := f.rebuild(ctx, c, h); err != nil {
 			return nil, err
 		}
-		if c.known == nil && c.reach == 0 && f.m.Info().Parent == nil {
+		if c.foundManifest == nil && c.reach == 0 && f.m.Info().Parent == nil {
 			continue // The medium would be empty.
 		}
 		newest = cmp.Or(newest, c)
@@ -138,8 +138,8 @@ func (f *fallback) choose(ctx context.Context, h catalog.Head) (*candidate, erro
 // lostClones counts the clones whose versions a candidate does not list.
 func (f *fallback) lostClones(c *candidate) (n int) {
 	var st State
-	if c.known != nil {
-		st = c.man.state()
+	if c.foundManifest != nil {
+		st = c.state()
 	}
 	for _, pin := range f.pins {
 		if pin.Clone != 0 && st.Find(pin.Version) == nil {
@@ -163,9 +163,9 @@ func (f *fallback) search(ctx context.Context, further bool) (list []*candidate,
 			return nil, err
 		}
 		if k != nil {
-			list = append(list, &candidate{known: k})
+			list = append(list, &candidate{foundManifest: k})
 			slices.SortStableFunc(list, func(a, b *candidate) int {
-				return cmp.Or(cmp.Compare(b.man.Epoch, a.man.Epoch), cmp.Compare(b.man.Serial, a.man.Serial))
+				return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(b.Serial, a.Serial))
 			})
 		}
 	}
@@ -177,7 +177,7 @@ func (f *fallback) search(ctx context.Context, further bool) (list []*candidate,
 }
 
 // lastWhole returns the last manifest in a segment that loads, or nil.
-func (f *fallback) lastWhole(ctx context.Context, o atoll.Ordinal) (*known, error) {
+func (f *fallback) lastWhole(ctx context.Context, o atoll.Ordinal) (*foundManifest, error) {
 	s, err := f.survey(ctx, o)
 	if err != nil {
 		return nil, err
@@ -192,45 +192,50 @@ func (f *fallback) lastWhole(ctx context.Context, o atoll.Ordinal) (*known, erro
 }
 
 // load reads a manifest whose checksum is not known.
-func (f *fallback) load(ctx context.Context, ref Ref) (*known, error) {
+func (f *fallback) load(ctx context.Context, ref Ref) (*foundManifest, error) {
 	m, root := f.m, make([]byte, ref.Blocks.Bytes())
 	if err := m.opts.Nodes.Read(ctx, ref.segment(m.id), ref.Block, root); err != nil {
 		return nil, err
 	}
 	ref.CRC = segment.CRC(root)
-	k, err := loadKnown(m.id, catalog.Head{Manifest: ref.blockRef(m.id)}, func(r Ref) ([]byte, error) { return m.readOwn(ctx, r) })
+	man, err := loadRoot(m.id, ref, func(r Ref) ([]byte, error) { return m.readOwn(ctx, r) })
+	if err != nil {
+		return nil, err
+	}
+	k := &foundManifest{manifest: man, ref: ref}
+	k.table, err = man.entries(m.blocks(ctx), anyEntry)
 	if err != nil {
 		return nil, err
 	}
 	for o, s := range f.listed {
-		if s.Length == 0 && k.entry(o).State == stateLive {
+		if s.Length == 0 && k.table[o].State == stateLive {
 			return nil, fmt.Errorf("the manifest has never come into force: %w", atoll.ErrNotExist)
 		}
 	}
-	wasClone := k.entry(1).State == stateNone
+	wasClone := k.table[1].State == stateNone
 	if note := noteBehind(root); note != nil {
 		wasClone = note.Medium.Parent != nil
 	}
 	if wasClone && m.Info().Parent == nil {
 		return nil, fmt.Errorf("the manifest may need a former parent: %w", atoll.ErrNotExist)
 	}
-	if !k.man.RootRef.IsZero() {
-		_, err = m.readOwn(ctx, k.man.RootRef)
+	if !k.RootRef.IsZero() {
+		_, err = m.readOwn(ctx, k.RootRef)
 	}
 	return k, err
 }
 
 // entry returns what the manifest says of a segment.
 func (c *candidate) entry(o atoll.Ordinal) entry {
-	if c.known == nil {
+	if c.foundManifest == nil {
 		return entry{}
 	}
-	chunk := int(o-1)/chunkEntries - c.man.First
-	omitted := chunk >= 0 && chunk < len(c.man.Chunks) && c.man.Chunks[chunk].IsZero()
+	chunk := int(o-1)/chunkEntries - c.First
+	omitted := chunk >= 0 && chunk < len(c.Chunks) && c.Chunks[chunk].IsZero()
 	if chunk < 0 || omitted {
 		return entry{State: stateGone}
 	}
-	return c.known.entry(o)
+	return c.table[o]
 }
 
 // ends reports whether the manifest knows how a segment ended.
@@ -293,8 +298,8 @@ func (f *fallback) rebuild(ctx context.Context, c *candidate, h catalog.Head) er
 	base, copyset := f.m.base(), fromBlockRef(h.Manifest).Copyset
 	mark := Mark{Ordinal: base, Seq: 1}
 	h.Manifest, h.Sealed, h.Dropped, h.Abandoned = nil, slices.Clone(h.Sealed), slices.Clone(h.Dropped), slices.Clone(h.Abandoned)
-	if c.known != nil {
-		h.Manifest, mark = c.ref.blockRef(f.m.id), c.man.Mark
+	if c.foundManifest != nil {
+		h.Manifest, mark = c.ref.blockRef(f.m.id), c.Mark
 	}
 	c.head, c.reach = h, mark.Seq-1
 	var absent []atoll.Ordinal // These segments lie behind the last hot one, and may have been hot too.

@@ -42,7 +42,7 @@ const (
 // The root of a manifest:
 //
 //	  0   4  magic "ATMR"
-//	  4   1  version (2, or 3 with a key)
+//	  4   1  version (2; 3 with a key; 4 with deltas)
 //	  5   3  0
 //	  8   4  checksum
 //	 12   4  length
@@ -58,7 +58,8 @@ const (
 //	 80  20  reference to the kind's root, zero when it is inline
 //	100   8  highest number given to a version
 //	108   4  length of the medium's wrapped key (new in 3)
-//	112   8  0
+//	112   4  number of deltas of the segment table (new in 4)
+//	116   4  0
 //	120   4  length of the kind's root
 //	124   4  number of chunk references
 //	128   4  number of references to pages of versions
@@ -68,6 +69,8 @@ const (
 //	         i*512+1 on; none means that every segment of it is gone
 //	         references to pages of versions, each the page's number (4) and
 //	         the reference (20)
+//	         deltas, the oldest first: reference (20), first and last ordinal
+//	         (4 each), serial number of the manifest that wrote it (8)
 //	         the wrapped key
 //
 // A note without segments may follow directly behind the root's length, in place of the padding. It
@@ -98,7 +101,7 @@ const (
 //	104     name, memo, properties in the order of their names: length of the
 //	        name (2), name, length of the value (2), value
 //
-// A chunk of the segment table:
+// A chunk of the segment table before format level 7:
 //
 //	 0   4  magic "ATMC"   4  1  version (2; 3 with a coded segment; 4 with a salt)
 //	 5   3  0
@@ -122,15 +125,16 @@ const (
 	magicVersions = 0x564d5441 // "ATMV"
 
 	// Newest versions of the records.
-	manifestVersion = 3
+	manifestVersion = 4
 	chunkVersion    = 4
 	remapVersion    = 2
 	noteVersion     = 2
 	pageVersion     = 1
 
-	refSize     = 20
-	rootFixed   = 136
-	pageRefSize = 24
+	refSize      = 20
+	rootFixed    = 136
+	pageRefSize  = 24
+	deltaRefSize = 36
 
 	versionFixed1 = 68
 	chunkFixed    = 32
@@ -202,7 +206,8 @@ type entry struct {
 	Live       int32
 	Size       atoll.BlockNo // as made: what it takes on disks; 0 not known
 	Remap      Ref
-	Removed    bool // virtual, and no node holds it any more
+	Targets    []target // The remap leads to these segments. If there are none, only the remap tells.
+	Removed    bool     // virtual, and no node holds it any more
 	Unverified []atoll.NodeID
 	Salt       crypt.Salt // of the blocks that were first written here
 }
@@ -262,6 +267,7 @@ type manifest struct {
 	RootLen    int
 	First      int // number of the first chunk in Chunks
 	Chunks     []Ref
+	Deltas     []partRef
 	Pages      []pageRef
 	Versions   []Version     // what the pages say, in the order of numbers
 	Key        crypt.Wrapped // repeats the record's, which a backup of the catalog may lack
@@ -341,7 +347,11 @@ func (m *manifest) encode() []byte {
 	if len(m.Key) > 0 {
 		version = 3
 	}
+	if len(m.Deltas) > 0 {
+		version = 4
+	}
 	p := frame(magicManifest, version, rootFixed)
+	le.PutUint32(p[112:], uint32(len(m.Deltas)))
 	le.PutUint32(p[108:], uint32(len(m.Key)))
 	le.PutUint64(p[16:], uint64(m.Medium))
 	le.PutUint64(p[24:], uint64(m.Epoch))
@@ -368,6 +378,13 @@ func (m *manifest) encode() []byte {
 		p = le.AppendUint32(p, g.Page)
 		p = append(p, make([]byte, refSize)...)
 		putRef(p[len(p)-refSize:], g.Ref)
+	}
+	for _, d := range m.Deltas {
+		p = append(p, make([]byte, refSize)...)
+		putRef(p[len(p)-refSize:], d.Ref)
+		p = le.AppendUint32(p, uint32(d.First))
+		p = le.AppendUint32(p, uint32(d.Last))
+		p = le.AppendUint64(p, d.Serial)
 	}
 	return finish(append(p, m.Key...))
 }
@@ -397,11 +414,17 @@ func parseManifest(p []byte) (*manifest, error) {
 	if m.RootLen > MaxRoot || chunks > maxChunks || m.First > 1<<23 || pages > maxPages {
 		return nil, bad
 	}
-	if n := int(le.Uint32(p[108:])); p[4] >= 3 {
+	if n := int(le.Uint32(p[108:])); p[4] == 3 || p[4] > 3 && n != 0 {
 		if n <= 0 || n > len(q) {
 			return nil, bad
 		}
 		m.Key, q = slices.Clone(q[len(q)-n:]), q[:len(q)-n]
+	}
+	if n := int(le.Uint32(p[112:])) * deltaRefSize; p[4] >= 4 {
+		if n <= 0 || n > len(q) || !m.parseDeltas(q[len(q)-n:]) {
+			return nil, bad
+		}
+		q = q[:len(q)-n]
 	}
 	inline := 0
 	if m.RootRef.IsZero() {
@@ -429,6 +452,26 @@ func parseManifest(p []byte) (*manifest, error) {
 		q = q[pageRefSize:]
 	}
 	return m, nil
+}
+
+// parseDeltas decodes the references to deltas, and reports whether they are in order.
+func (m *manifest) parseDeltas(q []byte) bool {
+	for last := uint64(1); len(q) > 0; q = q[deltaRefSize:] {
+		d := partRef{getRef(q), atoll.Ordinal(le.Uint32(q[20:])), atoll.Ordinal(le.Uint32(q[24:])), le.Uint64(q[28:])}
+		if d.Serial < last || d.Serial > m.Serial {
+			return false
+		}
+		m.Deltas, last = append(m.Deltas, d), d.Serial
+	}
+	return true
+}
+
+func (m *manifest) memory() int {
+	n := 2*rootFixed + len(m.Root) + cap(m.Chunks)*refSize + cap(m.Deltas)*deltaRefSize
+	for _, g := range m.Pages {
+		n += 2 * int(g.Ref.Blocks.Bytes())
+	}
+	return n
 }
 
 // versions1 decodes the versions of format 1.

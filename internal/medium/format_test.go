@@ -167,6 +167,7 @@ func TestFormatDamage(t *testing.T) {
 		"note": encodeNote(sampleHead(), sampleNoted()), "remap": sampleRemap().encode(),
 		"versions": encodePage(1, 0, sampleVersions()), "coded": encodeChunk(1, 1, codedEntries()),
 		"keyed": keyedManifest().encode(), "salted": encodeChunk(1, 1, saltedEntries()),
+		"part": samplePart().encode(), "deltas": manifestWithDeltas().encode(),
 		"index": encodeIndex(1, 2, []Run{{Kind: FirstKind, Blocks: 1}}),
 	}
 	for name, p := range records {
@@ -200,7 +201,7 @@ func parseAny(p []byte) error {
 	case magicManifest:
 		_, err = parseManifest(p)
 	case magicChunk:
-		_, _, _, err = parseChunk(p)
+		_, err = parseTablePart(p)
 	case magicNote:
 		_, _, err = parseNote(p)
 	case magicVersions:
@@ -221,6 +222,9 @@ func FuzzFormats(f *testing.F) {
 	f.Add(encodeNote(sampleHead(), nil))
 	f.Add(encodeNote(sampleHead(), sampleNoted()))
 	f.Add(sampleRemap().encode())
+	for _, p := range [][]byte{samplePart().encode(), manifestWithDeltas().encode()} {
+		f.Add(p[:le.Uint32(p[12:])])
+	}
 	f.Add(keyedManifest().encode())
 	f.Add(encodeChunk(1, 1, saltedEntries()))
 	f.Add(encodePage(1, 0, sampleVersions()))
@@ -258,6 +262,11 @@ func FuzzFormats(f *testing.F) {
 			}
 			if _, _, again, err := parsePage(encodePage(id, page, vs)); err != nil || !reflect.DeepEqual(again, vs) {
 				t.Errorf("versions do not survive another round: %v", err)
+			}
+		case magicChunk:
+			part, _ := parseTablePart(p)
+			if again, err := parseTablePart(part.encode()); p[4] == partVersion && (err != nil || !reflect.DeepEqual(again, part)) {
+				t.Errorf("part of a table does not survive another round: %v", err)
 			}
 		case magicRemap:
 			r, _ := parseRemap(p)

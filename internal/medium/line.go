@@ -3,7 +3,6 @@ package medium
 import (
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -84,18 +83,16 @@ type foreign struct {
 }
 
 // known is a medium as one manifest and the head with it describe it. It does
-// not change, but for remaps that are loaded.
+// not change.
 type known struct {
-	rev    int64 // of the head
-	ref    Ref   // of the manifest
-	man    *manifest
-	chunks [][]entry               // from man.First on
-	late   map[atoll.Ordinal]entry // what the head says beyond that
-	remaps sync.Map                // atoll.Ordinal: *remap
+	rev  int64 // of the head
+	ref  Ref   // of the manifest
+	man  *manifest
+	late map[atoll.Ordinal]entry // what the head says beyond that
 }
 
 func newForeign(opts Options, id atoll.MediumID) *foreign {
-	return &foreign{opts: opts, id: id, sem: make(chan struct{}, 1)}
+	return &foreign{opts: opts.withDefaults(), id: id, sem: make(chan struct{}, 1)}
 }
 
 // maxLoads bounds how often one call starts anew because the owner was faster.
@@ -136,7 +133,7 @@ func (f *foreign) reload(ctx context.Context, old *known) (*known, error) {
 			return old, nil
 		}
 		rev = h.Rev
-		k, err := loadKnown(f.id, h, f.fetch(ctx))
+		k, err := f.load(ctx, h)
 		if err == nil {
 			f.now.Store(k)
 			return k, nil
@@ -148,71 +145,11 @@ func (f *foreign) reload(ctx context.Context, old *known) (*known, error) {
 	return nil, fmt.Errorf("load medium %v: %w", f.id, last)
 }
 
-func (f *foreign) fetch(ctx context.Context) func(Ref) ([]byte, error) {
-	return func(r Ref) ([]byte, error) {
-		if f.readTimeout == 0 {
-			return readRecord(ctx, f.opts.Nodes, f.id, r)
-		}
-		ctx, cancel := context.WithTimeout(ctx, f.readTimeout)
-		defer cancel()
-		return readRecord(ctx, f.opts.Nodes, f.id, r)
-	}
-}
-
-// loadKnown reads the manifest that a head points at.
-func loadKnown(id atoll.MediumID, h catalog.Head, read func(Ref) ([]byte, error)) (*known, error) {
-	k := &known{rev: h.Rev, man: &manifest{Medium: id}, late: map[atoll.Ordinal]entry{}}
-	if h.Manifest != nil {
-		var err error
-		k.ref = fromBlockRef(h.Manifest)
-		if k.man, err = loadRoot(id, k.ref, read); err != nil {
-			return nil, err
-		}
-	}
-	for i, r := range k.man.Chunks {
-		var entries []entry
-		if !r.IsZero() {
-			var err error
-			if entries, err = readChunk(id, k.man.First+i, r, read); err != nil {
-				return nil, err
-			}
-		}
-		k.chunks = append(k.chunks, entries)
-	}
-	for _, s := range h.Sealed {
-		k.late[s.Seg.Ordinal] = entry{State: stateLive, Copyset: s.Seg.Copyset, Length: s.Length, Unverified: s.Unverified, Salt: s.Salt}
-	}
-	for _, u := range h.Unsealed {
-		k.late[u.Seg.Ordinal] = entry{State: stateOpen, Copyset: u.Seg.Copyset, Salt: u.Salt}
-	}
-	return k, nil
-}
-
-// entry returns what is known of a segment.
-func (k *known) entry(o atoll.Ordinal) entry {
-	if o == 0 {
-		return entry{}
-	}
-	i := int(o-1)/chunkEntries - k.man.First
-	var e entry
-	if j := int(o-1) % chunkEntries; i >= 0 && i < len(k.chunks) && j < len(k.chunks[i]) {
-		e = k.chunks[i][j]
-	}
-	if late, ok := k.late[o]; ok && (e.State == stateNone || e.State == stateOpen) {
-		return late
-	}
-	return e
-}
-
-// read fills dst from a segment, wherever its blocks are by now, and sums, if not
-// nil, with their checksums.
-func (f *foreign) read(ctx context.Context, o atoll.Ordinal, block atoll.BlockNo, dst []byte, sums []uint32) error {
+// attempt calls fn with what is known, and with each newer manifest while fn fails as if something had moved.
+func (f *foreign) attempt(ctx context.Context, fn func(*known) error) error {
 	k, err := f.current(ctx)
 	for err == nil {
-		bad := f.readAs(ctx, k, o, block, dst, sums)
-		if salt := k.entry(o).Salt; bad == nil && salt != 0 {
-			return f.decrypt(ctx, salt, o, block, dst, sums)
-		}
+		bad := fn(k)
 		if bad == nil || !moved(bad) {
 			return bad
 		}
@@ -225,16 +162,72 @@ func (f *foreign) read(ctx context.Context, o atoll.Ordinal, block atoll.BlockNo
 	return err
 }
 
+func (f *foreign) blocks(ctx context.Context) blockReader {
+	return func(r Ref) ([]byte, error) {
+		if f.readTimeout == 0 {
+			return readBlocks(ctx, f.opts.Nodes, f.id, r)
+		}
+		ctx, cancel := context.WithTimeout(ctx, f.readTimeout)
+		defer cancel()
+		return readBlocks(ctx, f.opts.Nodes, f.id, r)
+	}
+}
+
+func (f *foreign) fetch(ctx context.Context) func(Ref) ([]byte, error) {
+	return func(r Ref) ([]byte, error) {
+		p, err := f.blocks(ctx)(r)
+		if err != nil {
+			return nil, err
+		}
+		return p, r.verify(p)
+	}
+}
+
+// load reads the manifest that a head points at, without its table.
+func (f *foreign) load(ctx context.Context, h catalog.Head) (*known, error) {
+	k := &known{rev: h.Rev, man: &manifest{Medium: f.id}, late: map[atoll.Ordinal]entry{}}
+	if h.Manifest != nil {
+		var err error
+		k.ref = fromBlockRef(h.Manifest)
+		k.man, err = cached(f.opts.Cache, f.id, k.ref, func() (*manifest, error) { return loadRoot(f.id, k.ref, f.fetch(ctx)) })
+		if err != nil {
+			return nil, err
+		}
+	}
+	for _, s := range h.Sealed {
+		k.late[s.Seg.Ordinal] = entry{State: stateLive, Copyset: s.Seg.Copyset, Length: s.Length, Unverified: s.Unverified, Salt: s.Salt}
+	}
+	for _, u := range h.Unsealed {
+		k.late[u.Seg.Ordinal] = entry{State: stateOpen, Copyset: u.Seg.Copyset, Salt: u.Salt}
+	}
+	return k, nil
+}
+
+// read fills dst from a segment, wherever its blocks are by now, and sums, if not
+// nil, with their checksums.
+func (f *foreign) read(ctx context.Context, o atoll.Ordinal, block atoll.BlockNo, dst []byte, sums []uint32) error {
+	var e entry
+	err := f.attempt(ctx, func(k *known) (err error) {
+		if e, err = f.entry(ctx, k, o); err != nil {
+			return err
+		}
+		return f.readAs(ctx, k, o, e, block, dst, sums)
+	})
+	if err == nil && e.Salt != 0 {
+		return f.decrypt(ctx, e.Salt, o, block, dst, sums)
+	}
+	return err
+}
+
 // readAs reads where k says that the blocks are.
-func (f *foreign) readAs(ctx context.Context, k *known, o atoll.Ordinal, block atoll.BlockNo, dst []byte, sums []uint32) error {
-	e := k.entry(o)
+func (f *foreign) readAs(ctx context.Context, k *known, o atoll.Ordinal, e entry, block atoll.BlockNo, dst []byte, sums []uint32) error {
 	if e.State != stateOpen && e.State != stateLive && e.State != stateVirtual {
 		return fmt.Errorf("read segment %d of medium %v: %w", o, f.id, atoll.ErrNotExist)
 	}
 	if e.Remap.IsZero() {
 		return f.opts.Nodes.ReadSums(ctx, atoll.SegmentID{Medium: f.id, Ordinal: o, Copyset: e.Copyset}, block, dst, sums)
 	}
-	r, err := f.remap(ctx, k, o, e.Remap)
+	r, err := f.remap(ctx, o, e.Remap)
 	if err != nil {
 		return err
 	}
@@ -244,8 +237,11 @@ func (f *foreign) readAs(ctx context.Context, k *known, o atoll.Ordinal, block a
 		if !ok {
 			return fmt.Errorf("read block %d of compacted segment %d of medium %v: %w", block, o, f.id, atoll.ErrNotExist)
 		}
-		some, e := firstSums(&sums, n), k.entry(to)
-		if err := e.body(f.id, to).readSums(ctx, f.opts.Nodes, at, dst[:n], some); err != nil {
+		e, err := f.entry(ctx, k, to)
+		if err != nil {
+			return err
+		}
+		if err := e.body(f.id, to).readSums(ctx, f.opts.Nodes, at, dst[:n], firstSums(&sums, n)); err != nil {
 			return err
 		}
 		dst, block = dst[n:], block+atoll.BlockNo(n/atoll.BlockSize)
@@ -264,36 +260,20 @@ func firstSums(sums *[]uint32, n int) []uint32 {
 }
 
 // remap returns where the blocks of a compacted segment went.
-func (f *foreign) remap(ctx context.Context, k *known, o atoll.Ordinal, ref Ref) (*remap, error) {
-	if r, ok := k.remaps.Load(o); ok {
-		return r.(*remap), nil
-	}
-	r, err := readRemap(f.id, o, ref, f.fetch(ctx))
-	if err != nil {
-		return nil, err
-	}
-	r = shareRemap(ref, r)
-	k.remaps.Store(o, r)
-	return r, nil
+func (f *foreign) remap(ctx context.Context, o atoll.Ordinal, ref Ref) (*remap, error) {
+	return cached(f.opts.Cache, f.id, ref, func() (*remap, error) { return readRemap(f.id, o, ref, f.fetch(ctx)) })
 }
 
 // root reads the kind's root of a version.
-func (f *foreign) root(ctx context.Context, number uint64) ([]byte, error) {
-	k, err := f.current(ctx)
-	for err == nil {
+func (f *foreign) root(ctx context.Context, number uint64) (p []byte, err error) {
+	err = f.attempt(ctx, func(k *known) (err error) {
 		s := k.man.state()
-		v, bad := s.Find(number), fmt.Errorf("read root of version %d of medium %v: %w", number, f.id, atoll.ErrNotExist)
-		if v != nil {
-			var p []byte
-			if p, bad = readVersionRoot(ctx, f.opts.Nodes, f.id, v); bad == nil || !moved(bad) {
-				return p, bad
-			}
+		v := s.Find(number)
+		if v == nil {
+			return fmt.Errorf("read root of version %d of medium %v: %w", number, f.id, atoll.ErrNotExist)
 		}
-		var newer *known
-		if newer, err = f.reload(ctx, k); newer == k {
-			return nil, bad
-		}
-		k = newer
-	}
-	return nil, err
+		p, err = readVersionRoot(ctx, f.opts.Nodes, f.id, v)
+		return err
+	})
+	return p, err
 }

@@ -2,9 +2,7 @@ package medium
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -28,10 +26,20 @@ func (m *Medium) loadManifest(ctx context.Context, h catalog.Head) error {
 		m.table.install(i, nil)
 	}
 	for i, r := range man.Chunks {
-		if err := m.loadChunk(ctx, man.First+i, r); err != nil {
-			return err
+		var c *chunk
+		if !r.IsZero() {
+			c = &chunk{firstOrd: firstOrdinal(man.First + i)}
 		}
+		m.table.install(man.First+i, c)
 	}
+	// The manifest's own records may lie in segments that only the head lists.
+	if last := chunkIndex(h.Next - 1); h.Next > base && last >= len(*m.table.chunks.Load()) {
+		m.table.install(last, &chunk{firstOrd: firstOrdinal(last)})
+	}
+	if err := man.readTable(m.blocks(ctx), m.table.load); err != nil {
+		return err
+	}
+	m.doomLoaded()
 	m.mergeHead(h)
 	m.countOwn()
 	if err := m.loadRemaps(ctx); err != nil {
@@ -56,39 +64,15 @@ func loadRoot(id atoll.MediumID, ref Ref, read func(Ref) ([]byte, error)) (*mani
 	return man, man.loadPages(read)
 }
 
-func (m *Medium) loadChunk(ctx context.Context, i int, r Ref) error {
-	if r.IsZero() {
-		m.table.install(i, nil)
-		return nil
-	}
-	entries, err := readChunk(m.id, i, r, func(r Ref) ([]byte, error) { return m.readOwn(ctx, r) })
-	if err != nil {
-		return err
-	}
-	m.table.load(i, r, entries)
-	first := atoll.Ordinal(i*chunkEntries + 1)
-	for j, e := range entries {
-		if e.State == stateDropped || e.State == stateVirtual && !e.Removed {
-			m.mu.doomed = append(m.mu.doomed, doomed{ordinal: first + atoll.Ordinal(j), due: time.Now().Add(m.opts.Grace)})
+// doomLoaded schedules the removal of what the loaded manifest has dropped or compacted.
+func (m *Medium) doomLoaded() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
+		if st, _, _ := s.get(); st == stateDropped || st == stateVirtual {
+			m.mu.doomed = append(m.mu.doomed, doomed{ordinal: o, due: time.Now().Add(m.opts.Grace)})
 		}
-	}
-	return nil
-}
-
-// readChunk reads chunk i of a medium's segment table.
-func readChunk(id atoll.MediumID, i int, r Ref, read func(Ref) ([]byte, error)) ([]entry, error) {
-	p, err := read(r)
-	if err != nil {
-		return nil, fmt.Errorf("load chunk %d of the segment table: %w", i, err)
-	}
-	of, first, entries, err := parseChunk(p)
-	if err != nil {
-		return nil, fmt.Errorf("load chunk %d: %w", i, err)
-	}
-	if of != id || first != atoll.Ordinal(i*chunkEntries+1) {
-		return nil, fmt.Errorf("load chunk %d: it is of medium %v from %d on: %w", i, of, first, atoll.ErrCorrupt)
-	}
-	return entries, nil
+	})
 }
 
 // readRemap reads the remap of a segment.
@@ -107,39 +91,27 @@ func readRemap(id atoll.MediumID, o atoll.Ordinal, r Ref, read func(Ref) ([]byte
 	return rm, nil
 }
 
-// loadRemaps reads where the blocks of compacted segments went, some at once.
+// loadRemaps reads the remaps whose targets the stored table does not list. A salvage reads all, to find the lost ones.
 func (m *Medium) loadRemaps(ctx context.Context) error {
-	refs := map[atoll.Ordinal]Ref{}
+	var list []atoll.Ordinal
 	m.table.each(func(o atoll.Ordinal, s *slot) {
-		if !s.remapAt.IsZero() {
-			refs[o] = s.remapAt
+		from, to := m.table.chunkOf(o).linksOf(slotOf(o))
+		if !s.remapAt.IsZero() && (from == to || m.opts.Salvage != 0) {
+			list = append(list, o)
 		}
 	})
-	todo := make(chan atoll.Ordinal, len(refs))
-	for o := range refs {
-		todo <- o
-	}
-	close(todo)
-	var wg sync.WaitGroup
-	errs := make([]error, 16)
-	for i := range errs {
-		wg.Go(func() {
-			for o := range todo {
-				r, err := readRemap(m.id, o, refs[o], func(r Ref) ([]byte, error) { return m.readOwn(ctx, r) })
-				if err != nil {
-					if errs[i] = m.salvageRemap(o, err); errs[i] != nil {
-						return
-					}
-					continue
-				}
-				m.mu.Lock()
-				m.table.setRemap(o, refs[o], r)
-				m.mu.Unlock()
-			}
-		})
-	}
-	wg.Wait()
-	return errors.Join(errs...)
+	return eachInParallel(list, func(o atoll.Ordinal) error {
+		ref := m.table.at(o).remapAt
+		r, err := m.readRemap(ctx, o, ref)
+		if err != nil {
+			return m.salvageRemap(o, err)
+		}
+		m.opts.Cache.put(m.id, ref, r)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.table.setRemap(o, ref, r.targets)
+		return nil
+	})
 }
 
 // mergeHead adds to the table what the head says.
@@ -161,9 +133,6 @@ func (m *Medium) countOwn() {
 	m.table.own(m.mu.ref, +1)
 	m.table.own(m.mu.man.RootRef, +1)
 	m.table.ownVersions(m.mu.man, +1)
-	for _, c := range m.mu.man.Chunks {
-		m.table.own(c, +1)
-	}
 }
 
 // loadKind reads the kind's root if it is not inline. A clone that has none yet

@@ -22,12 +22,9 @@ func (m *Medium) Locate(o atoll.Ordinal, block, n atoll.BlockNo) (Extent, bool) 
 	if s == nil || s.getSalt() != 0 {
 		return Extent{}, false
 	}
-	if r := s.remap.Load(); r != nil {
-		if to, at, run, ok := r.find(block); ok {
-			s, o, block, n = m.table.at(to), to, at, min(n, run)
-		} else {
-			n = min(n, run)
-		}
+	if ref := m.table.remapRef(o); !ref.IsZero() {
+		to, at, run := m.opts.Cache.follow(m.id, ref, block)
+		s, o, block, n = m.table.at(to), to, at, min(n, run)
 	}
 	if s == nil {
 		return Extent{}, false
@@ -38,22 +35,31 @@ func (m *Medium) Locate(o atoll.Ordinal, block, n atoll.BlockNo) (Extent, bool) 
 // locate is Medium.Locate by the manifest and the remaps that earlier reads have loaded.
 func (f *foreign) locate(o atoll.Ordinal, block, n atoll.BlockNo) (Extent, bool) {
 	k := f.now.Load()
-	if k == nil || k.entry(o).Salt != 0 {
+	if k == nil {
 		return Extent{}, false
 	}
-	if !k.entry(o).Remap.IsZero() {
-		r, loaded := k.remaps.Load(o)
-		if !loaded {
-			return Extent{}, false
-		}
-		to, at, run, ok := r.(*remap).find(block)
-		if !ok {
-			return Extent{}, false
-		}
-		o, block, n = to, at, min(n, run)
+	e, ok := f.cachedEntry(k, o)
+	if !ok || e.Salt != 0 {
+		return Extent{}, false
 	}
-	e := k.entry(o)
+	if !e.Remap.IsZero() {
+		to, at, run := f.opts.Cache.follow(f.id, e.Remap, block)
+		o, block, n = to, at, min(n, run)
+		e, ok = f.cachedEntry(k, o)
+	}
+	if !ok {
+		return Extent{}, false
+	}
 	return e.body(f.id, o).extent(e.State, block, n)
+}
+
+// follow returns where a remap leads a block, and how many more follow it there. The ordinal is 0 if the remap
+// is not in the cache or lacks the block.
+func (c *Cache) follow(id atoll.MediumID, ref Ref, block atoll.BlockNo) (to atoll.Ordinal, at, n atoll.BlockNo) {
+	if r, ok := c.get(id, ref).(*remap); ok {
+		to, at, n, _ = r.find(block)
+	}
+	return to, at, n
 }
 
 // extent returns some blocks of a segment, and whether the segment exists as replicas.

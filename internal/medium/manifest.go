@@ -49,26 +49,28 @@ type draft struct {
 	man     manifest
 	head    catalog.Head // whose seals and drops it takes over
 	dropped []atoll.Ordinal
-	chunks  []draftChunk
 	ck      *checkpoint
 	leave   map[atoll.Ordinal]bool   // own records must leave these segments
 	left    int                      // how many more records may be moved for that
 	roots   map[uint64][]byte        // roots of versions to write; nil to copy
 	relist  bool                     // pages of versions may have changed
 	copy    bool                     // the kind's root must leave its segment
-	remaps  map[atoll.Ordinal]*remap // to be written
+	remaps  map[atoll.Ordinal]*remap // to be written; nil to copy
 	placed  map[atoll.Ordinal]Ref    // where they were
+
+	useDeltas   bool                    // The table is written in the format of level 7.
+	chunks      []*draftChunk           // They are in the table's order, and nil where nothing changes.
+	chunkRefs   []Ref                   // The chunks are stored here.
+	entries     map[atoll.Ordinal]entry // These are the entries of segments that were open.
+	emptied     []atoll.Ordinal         // Remaps may have to leave these segments.
+	merged      []Ref                   // These deltas are replaced.
+	deltas      map[Ref][]atoll.Ordinal // These deltas are new.
+	tableBlocks int64                   // So much was written of chunks and deltas.
 }
 
-type draftChunk struct {
-	index   int
-	first   atoll.Ordinal
-	counts  []int32 // live counts that become the saved ones
-	entries []entry
-	write   bool
-	gone    bool // every segment of it is gone
-	ref     Ref
-}
+// maxTableCost is the most blocks of chunks and deltas that count as a manifest's cost. A checkpoint may
+// write far more, which says nothing about what the next compaction will.
+const maxTableCost = 64
 
 // maxLeave bounds how many own records a manifest writes anew only to free the
 // segments that they keep; those of a victim of compaction come on top.
@@ -106,15 +108,19 @@ func (m *Medium) writeManifest(ctx context.Context, ck *checkpoint) error {
 		lane := m.ownLane(d.blocks())
 		err = m.store(ctx, lane, d)
 		if errors.Is(err, atoll.ErrNoSpace) && lane == catalog.Hot { // the bulk lane has a reserve
-			m.redirty()
+			m.undraft(d)
 			if d, err = m.draft(ck); err == nil {
 				err = m.store(ctx, catalog.Bulk, d)
 			}
 		}
 	}
-	m.cost.Store(m.written.Load() - before)
+	if d != nil {
+		m.cost.Store(max(0, m.written.Load()-before-max(0, d.tableBlocks-maxTableCost)))
+	}
 	if err != nil {
-		m.redirty()
+		if d != nil {
+			m.undraft(d)
+		}
 		return fmt.Errorf("write manifest of medium %v: %w", m.id, m.note(err))
 	}
 	m.metrics.manifest(time.Since(start))
@@ -132,7 +138,10 @@ func (m *Medium) draft(ck *checkpoint) (*draft, error) {
 	d := &draft{
 		man: *m.mu.man, head: m.own.head(), ck: ck, left: maxLeave, leave: map[atoll.Ordinal]bool{},
 		roots: map[uint64][]byte{}, remaps: map[atoll.Ordinal]*remap{}, placed: map[atoll.Ordinal]Ref{},
+		entries: map[atoll.Ordinal]entry{}, deltas: map[Ref][]atoll.Ordinal{},
 	}
+	// A restored catalog may have a lower level than the one that the deltas were written at.
+	d.useDeltas = len(d.man.Deltas) > 0 || m.opts.Catalog.State().Cluster.Level >= catalog.LevelTableDeltas
 	m.mergeHead(d.head)
 	if ck.rooted() {
 		old := d.man.Mark
@@ -154,12 +163,7 @@ func (m *Medium) draft(ck *checkpoint) (*draft, error) {
 		return nil, err
 	}
 	d.copy = m.movable(d, d.man.RootRef)
-	changesRemaps := m.changesRemaps(d)
-	for i, c := range *m.table.chunks.Load() {
-		if c != nil {
-			m.draftChunk(d, i, c, changesRemaps(c))
-		}
-	}
+	m.draftTable(d)
 	return d, nil
 }
 
@@ -207,106 +211,9 @@ func (d *draft) version(number uint64) *Version {
 	return s.Find(number)
 }
 
-// changesRemaps returns a function that reports whether a draft may write a remap of a chunk's segments.
-func (m *Medium) changesRemaps(d *draft) func(*chunk) bool {
-	var leaving []atoll.Ordinal // These segments hold remaps that may have to leave.
-	remapped := map[*chunk]bool{}
-	if d.ck != nil && d.ck.moved != nil {
-		leaving = slices.Clone(d.ck.moved.from)
-		for o := range d.ck.moved.remaps {
-			remapped[m.table.chunkOf(o)] = true
-		}
-		remapped[m.table.chunkOf(d.ck.moved.seg.Ordinal)] = true
-	}
-	for _, c := range *m.table.chunks.Load() {
-		if c != nil && (c.dirty || !c.referenced) {
-			c.each(func(o atoll.Ordinal, s *slot) {
-				if s.remaps > 0 && m.onlyOwnRecords(d, o, s) {
-					leaving = append(leaving, o)
-				}
-			})
-		}
-	}
-	slices.Sort(leaving)
-	return func(c *chunk) bool {
-		for i := 0; i < c.used && len(leaving) > 0; i++ {
-			if _, leaves := slices.BinarySearch(leaving, c.slots[i].remapAt.Ordinal); leaves {
-				return true
-			}
-		}
-		return remapped[c]
-	}
-}
-
-// draftChunk decides whether a chunk is to be written. It looks at the segments only if one may have changed.
-func (m *Medium) draftChunk(d *draft, i int, c *chunk, remaps bool) {
-	dc := draftChunk{index: i, first: c.firstOrd, ref: c.ref, write: c.dirty || m.movable(d, c.ref)}
-	base := m.base()
-	switch {
-	case d.ck.counts() && c.recount.Swap(false):
-		dc.counts = c.freeze()
-		dc.write = dc.write || !slices.Equal(dc.counts, c.counts())
-		m.draftEntries(d, &dc, c)
-	case dc.write || remaps || !c.referenced:
-		dc.counts = c.counts()
-		m.draftEntries(d, &dc, c)
-	}
-	switch {
-	case c.used == chunkEntries && c.allGone(base):
-		dc.gone, dc.ref, dc.write = true, Ref{}, false
-	case c.used == 0:
-		dc.write = false
-	}
-	c.dirty = false
-	d.chunks = append(d.chunks, dc)
-}
-
-// draftEntries decides which segments of a chunk are dropped, and which remaps are written.
-func (m *Medium) draftEntries(d *draft, dc *draftChunk, c *chunk) {
-	dc.entries, c.referenced = make([]entry, c.used), true
-	for j := range dc.entries {
-		e, o := &dc.entries[j], c.firstOrd+atoll.Ordinal(j)
-		*e = m.table.entryAt(c, j, dc.counts[j])
-		switch {
-		case d.encoded(o):
-			*e, dc.write = *d.ck.moved.coded, true
-		case m.unused(d, o, &c.slots[j], dc.counts[j]):
-			e.State, dc.write = stateDropped, true
-			if e.Removed {
-				e.State = stateGone
-			}
-			e.Remap, e.Removed = Ref{}, false
-			d.dropped = append(d.dropped, o)
-		case m.draftRemap(d, o, e, &c.slots[j]):
-			dc.write = true
-		}
-		stays := e.State == stateLive || e.State == stateVirtual
-		if stays && dc.counts[j] == 0 && len(m.table.moved[o]) == 0 {
-			c.referenced = false
-		}
-	}
-}
-
 // encoded reports whether a draft is the first to tell of a coded segment.
 func (d *draft) encoded(o atoll.Ordinal) bool {
 	return d.ck != nil && d.ck.moved != nil && d.ck.moved.coded != nil && d.ck.moved.seg.Ordinal == o
-}
-
-// draftRemap notes the remap of a segment that is to be written, because it is
-// new or must leave the segment it is in.
-func (m *Medium) draftRemap(d *draft, o atoll.Ordinal, e *entry, s *slot) bool {
-	if d.ck != nil && d.ck.moved != nil {
-		if r := d.ck.moved.remaps[o]; r != nil && (e.State == stateLive || e.State == stateVirtual) {
-			e.State, e.Remap = stateVirtual, Ref{}
-			d.remaps[o] = r
-			return true
-		}
-	}
-	if m.movable(d, e.Remap) {
-		d.remaps[o] = s.remap.Load()
-		return true
-	}
-	return false
 }
 
 // unused reports whether a segment can be dropped (M5).
@@ -352,11 +259,12 @@ func (m *Medium) movable(d *draft, r Ref) bool {
 	return is
 }
 
-// onlyOwnRecords reports whether nothing but the manifest's own records can keep a segment.
+// onlyOwnRecords reports whether nothing but the manifest's own records can keep a segment, and they leave half of it dead.
 func (m *Medium) onlyOwnRecords(d *draft, o atoll.Ordinal, s *slot) bool {
 	st, lane, _ := s.get()
 	unreferenced := s.live.Load() == 0 && s.saved == 0 && len(m.table.moved[o]) == 0
-	return st == stateLive && unreferenced && s.hold.Load() == 0 && m.before(&d.man.Mark, lane, o)
+	sparse := 2*s.needed() <= s.length
+	return st == stateLive && unreferenced && sparse && s.hold.Load() == 0 && m.before(&d.man.Mark, lane, o)
 }
 
 // compacts reports whether a draft empties a segment.
@@ -372,7 +280,7 @@ func (m *Medium) store(ctx context.Context, lane catalog.Lane, d *draft) error {
 	if err := m.storeRemaps(ctx, lane, d); err != nil {
 		return err
 	}
-	if err := m.storeChunks(ctx, lane, d); err != nil {
+	if err := m.storeTable(ctx, lane, d); err != nil {
 		return err
 	}
 	if err := m.storeVersions(ctx, lane, d); err != nil {
@@ -411,16 +319,22 @@ func (m *Medium) store(ctx context.Context, lane catalog.Lane, d *draft) error {
 // blocks estimates how much a draft writes.
 func (d *draft) blocks() int {
 	total := len(d.man.Root)/atoll.BlockSize + len(d.remaps) + 2*len(d.roots)
-	for i := range d.chunks {
-		if d.chunks[i].write {
-			total += len(d.chunks[i].entries)*entrySize/atoll.BlockSize + 1
+	rows := 0
+	for _, dc := range d.eachChunk {
+		if dc.write {
+			total += dc.used*entrySize/atoll.BlockSize + 1
+		} else {
+			rows += dc.changed.len()
 		}
 	}
-	return total
+	return total + rows*entrySize/atoll.BlockSize
 }
 
 // storeRemaps writes new remaps and those that must leave their segments.
 func (m *Medium) storeRemaps(ctx context.Context, lane catalog.Lane, d *draft) error {
+	if err := m.loadLeavingRemaps(ctx, d); err != nil {
+		return err
+	}
 	var list []ownRecord
 	for _, o := range slices.Sorted(maps.Keys(d.remaps)) {
 		p := d.remaps[o].encode()
@@ -433,37 +347,6 @@ func (m *Medium) storeRemaps(ctx context.Context, lane catalog.Lane, d *draft) e
 	}
 	for i, r := range list {
 		d.placed[atoll.Ordinal(r.key)] = refs[i]
-	}
-	return nil
-}
-
-// storeChunks writes the chunks of the table that changed, with the new places of
-// remaps.
-func (m *Medium) storeChunks(ctx context.Context, lane catalog.Lane, d *draft) error {
-	var list []ownRecord
-	for i := range d.chunks {
-		dc := &d.chunks[i]
-		if !dc.write {
-			continue
-		}
-		for j := range dc.entries {
-			if ref, ok := d.placed[dc.first+atoll.Ordinal(j)]; ok {
-				dc.entries[j].Remap = ref
-			}
-		}
-		p := encodeChunk(m.id, dc.first, dc.entries)
-		m.metrics.wrote("chunk", len(p))
-		list = append(list, ownRecord{kindChunk, uint64(dc.index), p})
-	}
-	refs, err := m.appendOwnAll(ctx, lane, list)
-	if err != nil {
-		return err
-	}
-	for i, k := 0, 0; i < len(d.chunks); i++ {
-		if d.chunks[i].write {
-			d.chunks[i].ref = refs[k]
-			k++
-		}
 	}
 	return nil
 }
@@ -491,14 +374,7 @@ func (m *Medium) storeRoot(ctx context.Context, lane catalog.Lane, d *draft) (er
 // refs lists the chunks in the root, without the leading ones that are gone.
 func (d *draft) refs() {
 	d.man.Chunks, d.man.First = nil, 0
-	last := -1
-	for _, dc := range d.chunks {
-		last = max(last, dc.index)
-	}
-	byIndex := make([]Ref, last+1)
-	for _, dc := range d.chunks {
-		byIndex[dc.index] = dc.ref
-	}
+	byIndex := d.chunkRefs
 	for len(byIndex) > 0 && byIndex[0].IsZero() {
 		byIndex = byIndex[1:]
 		d.man.First++
@@ -519,24 +395,10 @@ func (m *Medium) adopt(d *draft, ref Ref, due time.Time) {
 	t.ownVersions(old, -1)
 	t.ownVersions(&d.man, +1)
 	if d.ck != nil && d.ck.moved != nil && d.ck.moved.coded != nil {
-		c := t.chunkOf(d.ck.moved.seg.Ordinal)
-		dirty := c.dirty
 		t.set(d.ck.moved.seg.Ordinal, *d.ck.moved.coded)
-		c.dirty = dirty
 	}
 	m.adoptRemaps(d, due)
-	for _, dc := range d.chunks {
-		c := (*t.chunks.Load())[dc.index]
-		t.own(c.ref, -1)
-		t.own(dc.ref, +1)
-		c.ref = dc.ref
-		for j, n := range dc.counts {
-			t.save(&c.slots[j], n)
-		}
-		if dc.gone {
-			t.install(dc.index, nil)
-		}
-	}
+	m.adoptTable(d)
 	for _, o := range d.dropped {
 		m.adoptDrop(o, due)
 	}
@@ -554,7 +416,9 @@ func (m *Medium) adopt(d *draft, ref Ref, due time.Time) {
 func (m *Medium) adoptRemaps(d *draft, due time.Time) {
 	for o, r := range d.remaps {
 		s := m.table.at(o)
-		m.table.setRemap(o, d.placed[o], r)
+		m.opts.Cache.put(m.id, d.placed[o], r)
+		m.opts.Cache.drop(m.id, s.remapAt)
+		m.table.setRemap(o, d.placed[o], r.targets)
 		if st, _, _ := s.get(); st == stateLive {
 			s.setState(stateVirtual)
 			m.mu.doomed = append(m.mu.doomed, doomed{ordinal: o, due: due})
@@ -571,20 +435,9 @@ func (m *Medium) adoptDrop(o atoll.Ordinal, due time.Time) {
 		s.setState(stateDropped)
 		m.mu.doomed = append(m.mu.doomed, doomed{ordinal: o, due: due})
 	}
+	s.removed = false
+	m.opts.Cache.drop(m.id, s.remapAt)
 	m.table.setRemap(o, Ref{}, nil)
-}
-
-// redirty undoes what draft took note of, after a failure.
-func (m *Medium) redirty() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	list := *m.table.chunks.Load()
-	for i := range list {
-		if list[i] != nil {
-			list[i].dirty = true
-			list[i].recount.Store(true)
-		}
-	}
 }
 
 // ownLane chooses where a manifest of so many blocks goes: to the bulk lane if
@@ -649,6 +502,14 @@ func (m *Medium) appendOwnAll(ctx context.Context, lane catalog.Lane, list []own
 func (m *Medium) readOwn(ctx context.Context, r Ref) ([]byte, error) {
 	p, err := readRecord(ctx, m.opts.Nodes, m.id, r)
 	return p, m.opts.orLost(r.segment(m.id), err)
+}
+
+// blocks returns a reader of the medium's own segments.
+func (m *Medium) blocks(ctx context.Context) blockReader {
+	return func(r Ref) ([]byte, error) {
+		p, err := readBlocks(ctx, m.opts.Nodes, m.id, r)
+		return p, m.opts.orLost(r.segment(m.id), err)
+	}
 }
 
 // manifest returns the manifest in force. It is never changed.

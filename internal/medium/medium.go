@@ -27,6 +27,8 @@ type Options struct {
 	Log     *slog.Logger
 	Metrics *Metrics
 	Streams *stream.Metrics
+	// Cache is shared by the media of a process. If it is nil, each has its own.
+	Cache *Cache
 
 	// Keys are the cluster keys of this process, nil if it has none. With them, Create and
 	// Clone encrypt or fail.
@@ -72,6 +74,9 @@ func (o Options) withDefaults() Options {
 	set(&o.Sweep, 3*time.Minute)
 	if o.ManifestAfter == 0 {
 		o.ManifestAfter = manifestAfter
+	}
+	if o.Cache == nil {
+		o.Cache = NewCache()
 	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
@@ -137,7 +142,9 @@ type Medium struct {
 
 	recent struct {
 		sync.Mutex // It is taken before mu, and held while the table is counted.
-		stats      Stats
+		garbage    Garbage
+		whole      time.Duration // All chunks were last counted so long after born.
+		chunks     int           // The table had so many chunks then.
 	}
 
 	mu struct {
@@ -301,8 +308,8 @@ func (m *Medium) ReadSums(ctx context.Context, o atoll.Ordinal, block atoll.Bloc
 		if s == nil {
 			return fmt.Errorf("read segment %d of medium %v: %w", o, m.id, atoll.ErrNotExist)
 		}
-		info, r := s.info.Load(), s.remap.Load()
-		err := m.read(ctx, o, info, r, block, dst, sums)
+		info, ref := s.info.Load(), m.table.remapRef(o)
+		err := m.read(ctx, o, info, block, dst, sums)
 		if salt := s.getSalt(); err == nil && salt != 0 {
 			err = m.decrypt(salt, o, block, dst, sums)
 		}
@@ -312,7 +319,7 @@ func (m *Medium) ReadSums(ctx context.Context, o atoll.Ordinal, block atoll.Bloc
 		if lost := m.check(); lost != nil {
 			return lost // another owner may have removed it
 		}
-		if !moved(err) || info == s.info.Load() && r == s.remap.Load() {
+		if !moved(err) || info == s.info.Load() && ref == m.table.remapRef(o) {
 			return err
 		}
 		// Compaction moved it meanwhile.
@@ -320,27 +327,27 @@ func (m *Medium) ReadSums(ctx context.Context, o atoll.Ordinal, block atoll.Bloc
 }
 
 // read reads from a segment as the table has it at the moment.
-func (m *Medium) read(ctx context.Context, o atoll.Ordinal, info uint64, r *remap, block atoll.BlockNo, dst []byte, sums []uint32) error {
+func (m *Medium) read(ctx context.Context, o atoll.Ordinal, info uint64, block atoll.BlockNo, dst []byte, sums []uint32) error {
 	st, copyset := state(info), atoll.CopysetID(info>>32)
 	if st == stateNone || st == stateGone {
 		return fmt.Errorf("read segment %d of medium %v: %w", o, m.id, atoll.ErrNotExist)
 	}
 	own := body{seg: atoll.SegmentID{Medium: m.id, Ordinal: o, Copyset: copyset}}
+	r, err := m.remapOf(ctx, o)
+	if err != nil {
+		return err
+	}
 	if r == nil {
 		return own.readSums(ctx, m.opts.Nodes, block, dst, sums)
 	}
 	for len(dst) > 0 {
 		to, at, run, ok := r.find(block)
 		n := min(len(dst), int(run)*atoll.BlockSize)
-		from := own
-		if s := m.table.at(to); ok && s != nil {
-			from = s.body(m.id, to)
-		} else if ok || st == stateVirtual {
+		s := m.table.at(to)
+		if !ok || s == nil {
 			return fmt.Errorf("read block %d of compacted segment %d of medium %v: %w", block, o, m.id, atoll.ErrNotExist)
-		} else {
-			at = block
 		}
-		if err := from.readSums(ctx, m.opts.Nodes, at, dst[:n], firstSums(&sums, n)); err != nil {
+		if err := s.body(m.id, to).readSums(ctx, m.opts.Nodes, at, dst[:n], firstSums(&sums, n)); err != nil {
 			return err
 		}
 		dst, block = dst[n:], block+atoll.BlockNo(n/atoll.BlockSize)

@@ -55,9 +55,8 @@ func TestWritesResumeAfterOutage(t *testing.T) {
 		"before finalized": {level: catalog.LevelAbandonedRanges - 1, maxListed: 600, outage: 12 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+			atLevel(t, tc.level, 3, func(t *testing.T, c *mediumtest.Cluster) {
 				o := c.Owner("a")
-				must(t, o.Catalog.RaiseLevel(t.Context(), tc.level))
 				k := openToy(t, o, o.Create("toy", 64).ID)
 				must(t, k.put(1, 7))
 				must(t, k.m.Roll(t.Context(), catalog.Hot))
@@ -96,9 +95,8 @@ func TestWritesResumeAfterOutage(t *testing.T) {
 // Releases up to 0.3.0 left heads with 512 dropped segments, and registered no further one.
 func TestFullHeadIsCured(t *testing.T) {
 	for _, level := range []int{catalog.LevelAbandonedRanges - 1, catalog.Level} {
-		inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		atLevel(t, level, 3, func(t *testing.T, c *mediumtest.Cluster) {
 			ctx, o := t.Context(), c.Owner("a")
-			must(t, o.Catalog.RaiseLevel(ctx, level))
 			id := o.Create("toy", 64).ID
 			k := openToy(t, o, id)
 			must(t, k.put(1, 7))

@@ -87,23 +87,16 @@ func (l *line) placement(ctx context.Context) ([]Placement, error) {
 	if last := l.placed.Load(); last != nil && time.Since(last.at) < inheritedAge {
 		return last.list, nil
 	}
-	p := placements{index: map[placementKey]int{}}
+	var all []Placement
 	for _, f := range l.from {
-		k, err := newForeign(f.opts, f.id).current(ctx)
+		list, err := newForeign(f.opts, f.id).placement(ctx)
 		if err != nil {
 			return nil, err
 		}
-		p.st = f.opts.Catalog.State()
-		for i, chunk := range k.chunks {
-			for j, e := range chunk {
-				if e.State == stateLive && e.Length > 0 || e.State == stateOpen && e.Live > 0 {
-					p.add(f.id, atoll.Ordinal((k.man.First+i)*chunkEntries+j+1), e, true)
-				}
-			}
-		}
+		all = append(all, list...)
 	}
-	l.placed.Store(&inheritedPlacement{p.list, time.Now()})
-	return p.list, nil
+	l.placed.Store(&inheritedPlacement{all, time.Now()})
+	return all, nil
 }
 
 // tails returns how many blocks each lane has written to its last segment.
@@ -123,7 +116,7 @@ func (m *Medium) ownPlacement(p *placements) {
 	written := m.tails()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		st, _, copyset := s.get()
 		e := entry{Copyset: copyset, Code: s.code(), Length: s.length}
 		if st == stateOpen {

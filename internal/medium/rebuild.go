@@ -497,20 +497,15 @@ func (f *finder) load(ctx context.Context, place *manifestPlace) error {
 	if f.newest != nil && !m.follows(f.newest) {
 		return nil
 	}
-	table := map[atoll.Ordinal]entry{}
+	table, err := m.entries(func(r Ref) ([]byte, error) { return f.read(ctx, r) }, anyEntry)
+	if err != nil {
+		return err
+	}
 	for i, r := range m.Chunks {
 		if r.IsZero() {
 			for j := range atoll.Ordinal(chunkEntries) {
 				table[atoll.Ordinal((m.First+i)*chunkEntries+1)+j] = entry{State: stateGone}
 			}
-			continue
-		}
-		entries, err := readChunk(f.id, m.First+i, r, read)
-		if err != nil {
-			return err
-		}
-		for j, e := range entries {
-			table[atoll.Ordinal((m.First+i)*chunkEntries+1+j)] = e
 		}
 	}
 	m.table, f.newest = table, m

@@ -263,7 +263,7 @@ func (m *Medium) remove(ctx context.Context, o atoll.Ordinal) bool {
 	if s.length > 0 { // an abandoned one was given back then
 		m.opts.Nodes.Account(m.copysetOf(m.opts.Nodes.State(), o, s).ID, -s.taken(m.usual()).Bytes()/int64(max(s.code().Data, 1)))
 	}
-	m.table.chunkOf(o).dirty = true
+	m.table.touch(o)
 	if st, _, _ := s.get(); st == stateDropped {
 		s.setState(stateGone)
 	} else if st == stateVirtual {
@@ -332,7 +332,8 @@ func (m *Medium) setUnverified(o atoll.Ordinal, still []atoll.NodeID) {
 	if c == nil || r == nil {
 		return
 	}
-	r.unverified, r.refused, c.dirty = still, false, true
+	r.unverified, r.refused = still, false
+	m.table.touch(o)
 	if r.plain() {
 		delete(m.table.rare, o)
 	}

@@ -10,13 +10,16 @@ import (
 // sealed (M2). The length is 0 for a segment that a durable manifest says was dropped or compacted (M6).
 // Unsealed and unknown segments are left out. The caller needs neither the medium's epoch nor its key.
 func RecordedLengths(ctx context.Context, opts Options, id atoll.MediumID, segs []atoll.SegmentID) (map[atoll.SegmentID]atoll.BlockNo, error) {
-	k, err := newForeign(opts, id).current(ctx)
-	if err != nil {
-		return nil, err
-	}
-	lengths := map[atoll.SegmentID]atoll.BlockNo{}
+	f, lengths := newForeign(opts, id), map[atoll.SegmentID]atoll.BlockNo{}
 	for _, seg := range segs {
-		switch e := k.entry(seg.Ordinal); {
+		var e entry
+		err := f.attempt(ctx, func(k *known) (err error) {
+			e, err = f.entry(ctx, k, seg.Ordinal)
+			return err
+		})
+		switch {
+		case err != nil:
+			return nil, err
 		case seg.Medium != id || e.Copyset != seg.Copyset:
 		case e.State == stateDropped || e.State == stateGone || e.State == stateVirtual:
 			lengths[seg] = 0

@@ -2,6 +2,8 @@ package medium
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -16,28 +18,69 @@ const placementReadTimeout = 5 * time.Second
 func RecordedPlacement(ctx context.Context, opts Options, st *catalog.State, id atoll.MediumID) ([]Placement, error) {
 	f := newForeign(opts, id)
 	f.readTimeout = placementReadTimeout
-	k, err := f.current(ctx)
+	var entries map[atoll.Ordinal]entry
+	err := f.attempt(ctx, func(k *known) (err error) {
+		entries, err = k.man.entries(f.blocks(ctx), func(e *entry) bool { return e.State == stateLive || e.State == stateOpen })
+		for o := range k.late {
+			entries[o] = k.withHead(o, entries[o])
+		}
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
 	p := placements{st: st, index: map[placementKey]int{}}
-	add := func(o atoll.Ordinal) {
-		e := k.entry(o)
-		sealed := e.State == stateLive && e.Length > 0
-		if sealed || e.State == stateOpen {
+	for _, o := range slices.Sorted(maps.Keys(entries)) {
+		if e := entries[o]; e.Length > 0 || e.State == stateOpen {
 			p.add(id, o, e, false)
 		}
 	}
-	for o := range k.late {
-		add(o)
-	}
-	for i, chunk := range k.chunks {
-		for j := range chunk {
-			o := atoll.Ordinal((k.man.First+i)*chunkEntries + j + 1)
-			if _, late := k.late[o]; !late {
-				add(o)
-			}
-		}
-	}
 	return p.list, nil
+}
+
+// placementAgePerChunk is how much longer the placement of an ancestor is reused for each further chunk of its table.
+const placementAgePerChunk = time.Second / 2
+
+// ancestorPlacement is where an ancestor's segments were. Its clones share it through the cache, under the zero Ref.
+type ancestorPlacement struct {
+	sem     chan struct{} // It guards the other fields.
+	list    []Placement
+	expires time.Time
+}
+
+func (*ancestorPlacement) memory() int { return atoll.BlockSize }
+
+// placement reports where the segments in use of a recent manifest are.
+func (f *foreign) placement(ctx context.Context) ([]Placement, error) {
+	shared, _ := cached(f.opts.Cache, f.id, Ref{}, func() (*ancestorPlacement, error) {
+		return &ancestorPlacement{sem: make(chan struct{}, 1)}, nil
+	})
+	if err := acquire(ctx, shared.sem); err != nil {
+		return nil, err
+	}
+	defer func() { <-shared.sem }()
+	if time.Now().Before(shared.expires) {
+		return shared.list, nil
+	}
+	err := f.attempt(ctx, func(k *known) error {
+		entries, err := k.man.entries(f.blocks(ctx), (*entry).inUse)
+		if err != nil {
+			return err
+		}
+		p := placements{st: f.opts.Catalog.State(), index: map[placementKey]int{}}
+		for _, o := range slices.Sorted(maps.Keys(entries)) {
+			p.add(f.id, o, entries[o], true)
+		}
+		shared.list, shared.expires = p.list, time.Now().Add(time.Duration(len(k.man.Chunks)-1)*placementAgePerChunk)
+		return nil
+	})
+	return shared.list, err
+}
+
+// inUse reports whether a segment may hold blocks of a version.
+func (e *entry) inUse() bool {
+	if e.State == stateOpen {
+		return e.Live > 0
+	}
+	return e.State == stateLive && e.Length > 0
 }

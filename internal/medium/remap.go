@@ -121,13 +121,9 @@ func (r *remap) moves() (list []move) {
 	return list
 }
 
-// into adds up how many blocks went to each segment.
-func (r *remap) into() map[atoll.Ordinal]int32 {
-	sum := map[atoll.Ordinal]int32{}
-	for _, v := range r.runs {
-		sum[v.Ordinal] += int32(v.Blocks)
-	}
-	return sum
+func (r *remap) memory() int {
+	const header = 144
+	return header + 8*cap(r.bits) + 4*len(r.rank) + remapRunSize*cap(r.runs) + 4*len(r.starts) + 8*cap(r.targets)
 }
 
 func (r *remap) encode() []byte {

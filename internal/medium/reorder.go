@@ -37,7 +37,7 @@ func (m *Medium) Movable() map[atoll.Ordinal]Victim {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	all := map[atoll.Ordinal]Victim{}
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		if v, ok := m.judge(o, s, usual); ok {
 			all[o] = v
 		}
@@ -59,16 +59,12 @@ func (m *Medium) Seeks(ctx context.Context, locs []atoll.Location) (targets []at
 	return targets, err
 }
 
-// RemapBytes returns the memory that the runs of all remaps take. Reorder adds one for each Run.
-func (m *Medium) RemapBytes() (sum int64) {
+// RemapBytes returns about how much memory the runs of all long remaps would take. Reorder adds one for each Run.
+func (m *Medium) RemapBytes() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.table.each(func(_ atoll.Ordinal, s *slot) {
-		if r := s.remap.Load(); r != nil {
-			sum += int64(len(r.runs)) * (remapRunSize + 4)
-		}
-	})
-	return sum
+	runs := (m.table.remapBlocks - int64(m.table.remaps)) * atoll.BlockSize / remapRunSize
+	return runs * (remapRunSize + 4)
 }
 
 // Reorder is Move for several segments with one manifest, and writes the runs in the given order. They must not overlap.
@@ -216,5 +212,5 @@ func (r *reordering) commit(ctx context.Context) error {
 	if err := r.checkSources(); err != nil {
 		return err
 	}
-	return r.m.writeManifest(ctx, &checkpoint{moved: &compaction{from: r.from, remaps: r.m.remapped(r.from, r.moves)}})
+	return r.m.writeCompaction(ctx, &compaction{from: r.from}, r.moves)
 }

@@ -26,7 +26,7 @@ func (m *Medium) ReadQuorums() catalog.ReadQuorums {
 	need, cluster := catalog.ReadQuorums{}, m.opts.Catalog.State()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		if st, _, _ := s.get(); st == stateLive || st == stateOpen {
 			set := m.copysetOf(cluster, o, s).ID
 			need[set] = max(need[set], s.code().Data, 1)

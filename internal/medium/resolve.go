@@ -24,7 +24,10 @@ func (m *Medium) resolve(ctx context.Context, o atoll.Ordinal, block atoll.Block
 	if cipher.Salt != 0 && cipher.Key == nil {
 		return e, cipher, errNoMediumKey(m.id, o)
 	}
-	r := s.remap.Load()
+	r, err := m.remapOf(ctx, o)
+	if err != nil {
+		return e, cipher, err
+	}
 	if r == nil {
 		return extent{from: s.body(m.id, o), at: block, blocks: atoll.MaxSegmentBlocks}, cipher, nil
 	}
@@ -55,7 +58,10 @@ func (f *foreign) resolve(ctx context.Context, o atoll.Ordinal, block atoll.Bloc
 	if err != nil {
 		return e, cipher, err
 	}
-	seg := k.entry(o)
+	seg, err := f.entry(ctx, k, o)
+	if err != nil {
+		return e, cipher, err
+	}
 	if seg.State != stateOpen && seg.State != stateLive && seg.State != stateVirtual {
 		return e, cipher, errNoBlock(f.id, o, block)
 	}
@@ -67,7 +73,7 @@ func (f *foreign) resolve(ctx context.Context, o atoll.Ordinal, block atoll.Bloc
 	if seg.Remap.IsZero() {
 		return extent{from: seg.body(f.id, o), at: block, blocks: atoll.MaxSegmentBlocks}, cipher, nil
 	}
-	r, err := f.remap(ctx, k, o, seg.Remap)
+	r, err := f.remap(ctx, o, seg.Remap)
 	if err != nil {
 		return e, cipher, err
 	}
@@ -75,6 +81,6 @@ func (f *foreign) resolve(ctx context.Context, o atoll.Ordinal, block atoll.Bloc
 	if !ok {
 		return e, cipher, errNoBlock(f.id, o, block)
 	}
-	seg = k.entry(to)
-	return extent{from: seg.body(f.id, to), at: at, blocks: n}, cipher, nil
+	seg, err = f.entry(ctx, k, to)
+	return extent{from: seg.body(f.id, to), at: at, blocks: n}, cipher, err
 }

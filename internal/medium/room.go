@@ -134,7 +134,7 @@ func (m *Medium) Filled() (sum int64) {
 	usual := m.usual()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		switch st, lane, _ := s.get(); {
 		case st == stateGone, st == stateVirtual && s.removed:
 		case st != stateOpen || o < tails[lane].Ordinal:

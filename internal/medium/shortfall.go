@@ -22,7 +22,7 @@ func (m *Medium) Shortfall() (out Shortfall) {
 	narrow := m.narrowTest()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.table.each(func(o atoll.Ordinal, s *slot) {
+	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		st, lane, _ := s.get()
 		if st != stateLive && st != stateOpen {
 			return
@@ -92,7 +92,7 @@ func (m *Medium) HoldsCode(code catalog.Code) (holds bool) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.table.each(func(_ atoll.Ordinal, s *slot) {
+	m.eachStored(func(_ atoll.Ordinal, s *slot) {
 		st, _, _ := s.get()
 		holds = holds || (st == stateLive || st == stateOpen) && s.code() == code
 	})

@@ -32,34 +32,33 @@ type Stats struct {
 	Listed      int   // segments in the head, waiting for a manifest
 
 	garbage Garbage
-	chunks  int // So many chunks of the table were counted.
 }
 
 // Stats counts. Its cost is proportional to the number of segments, so it lets others have the lock between chunks.
 func (m *Medium) Stats() Stats {
 	h := m.own.head()
-	var t *thresholds
-	if m.SharesClasses() {
-		t = new(thresholds)
-		*t = m.thresholds()
-	}
+	t, usual := m.classThresholds(), m.usual()
 	m.mu.Lock()
+	defer m.mu.Unlock()
 	s := Stats{
 		Epoch: m.epoch, Log: (m.appended.Load() - m.mu.man.Mark.count) * atoll.BlockSize, Listed: len(h.Sealed) + len(h.Dropped),
-		Versions: len(m.mu.man.Versions), Moved: m.copied.Load(), Written: m.filled.Load(),
+		Versions: len(m.mu.man.Versions), Moved: m.copied.Load(), Written: m.filled.Load(), Live: m.LiveBytes(), Virtual: m.table.remaps,
 	}
-	m.mu.Unlock()
-	usual := m.usual()
-	for _, c := range *m.table.chunks.Load() {
-		if c != nil {
-			m.mu.Lock()
-			c.each(func(o atoll.Ordinal, sl *slot) { m.addStats(&s, o, sl, usual, t) })
-			m.mu.Unlock()
-			s.chunks++
-		}
-	}
-	s.garbage.reclaimable, s.garbage.waiting = s.Reclaimable, s.Waiting
+	m.eachStored(func(o atoll.Ordinal, sl *slot) {
+		st, _, _ := sl.get()
+		m.addRaw(&s, o, sl, st)
+		m.addStats(&s, o, sl, usual, t)
+	})
 	return s
+}
+
+// classThresholds returns nil unless the medium shares disk classes.
+func (m *Medium) classThresholds() *thresholds {
+	if !m.SharesClasses() {
+		return nil
+	}
+	t := m.thresholds()
+	return &t
 }
 
 // LiveBytes is Stats' Live, at no cost.
@@ -67,21 +66,16 @@ func (m *Medium) LiveBytes() int64 { return m.table.live.Load() * atoll.BlockSiz
 
 func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.BlockNo, t *thresholds) {
 	st, lane, _ := sl.get()
-	if st != stateGone && (st != stateVirtual || !sl.removed) {
-		m.addRaw(s, o, sl, st)
-		s.Taken += sl.taken(usual).Bytes()
-	}
+	s.Taken += sl.taken(usual).Bytes()
 	switch st {
 	case stateOpen:
 		s.Segments++
 		s.Open++
 		s.garbage.Marked += m.deadAtMark(o, sl, usual)
-		s.Live += int64(sl.live.Load()) * atoll.BlockSize
 	case stateLive:
 		s.Segments++
-		s.Live += int64(sl.live.Load()) * atoll.BlockSize
 		s.Stored += sl.length.Bytes()
-		dead := (sl.length - min(sl.length, sl.likely())).Bytes()
+		dead := (sl.length - sl.needed()).Bytes()
 		s.Dead += dead
 		if m.before(&m.mu.man.Mark, lane, o) {
 			s.Reclaimable += dead
@@ -99,11 +93,7 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 			s.Waiting += max(sl.taken(usual), usual/waitingShare).Bytes()
 		}
 	case stateVirtual:
-		s.Virtual++
-		s.Live += int64(sl.live.Load()) * atoll.BlockSize
-		if !sl.removed {
-			s.Stored, s.Dead, s.Reclaimable = s.Stored+sl.length.Bytes(), s.Dead+sl.length.Bytes(), s.Reclaimable+sl.taken(usual).Bytes()
-		}
+		s.Stored, s.Dead, s.Reclaimable = s.Stored+sl.length.Bytes(), s.Dead+sl.length.Bytes(), s.Reclaimable+sl.taken(usual).Bytes()
 	case stateDropped:
 		s.Dropped++
 		s.Stored, s.Dead, s.Reclaimable = s.Stored+sl.length.Bytes(), s.Dead+sl.length.Bytes(), s.Reclaimable+sl.taken(usual).Bytes()
@@ -155,8 +145,7 @@ func (m *Medium) observe() {
 	}
 	var now shown
 	if !m.closed.Load() {
-		s := m.recentStats()
-		now = shown{s.Live, s.Dead, int64(s.Versions)}
+		now = shown{m.LiveBytes(), m.recentGarbage().dead, int64(len(m.manifest().Versions))}
 	}
 	m.mu.Lock()
 	old := m.mu.shown
@@ -200,6 +189,7 @@ type Garbage struct {
 	Deferred int64
 
 	reclaimable, waiting int64
+	dead                 int64
 	counted              time.Duration // after Medium.born
 	adopted              int64         // Medium.adopted then
 }
@@ -210,7 +200,7 @@ func (m *Medium) Garbage() Garbage {
 	if g := m.garbage.Load(); g != nil && g.adopted == adopted && now-g.counted <= reclaimEvery {
 		return *g
 	}
-	g := m.recentStats().garbage
+	g := m.recentGarbage()
 	g.Ready += m.coming()
 	g.counted, g.adopted = time.Since(m.born), adopted
 	m.garbage.Store(&g)
@@ -220,17 +210,48 @@ func (m *Medium) Garbage() Garbage {
 // chunksPerCount is how many chunks of the table may be counted in each reclaimEvery.
 const chunksPerCount = 32
 
-// recentStats is Stats as of the manifest in force. It counts a larger table less often, so that the time
-// that writers spend here does not grow with the medium.
-func (m *Medium) recentStats() Stats {
-	m.recent.Lock()
-	defer m.recent.Unlock()
-	s, adopted := &m.recent.stats, m.adopted.Load()
-	maxAge := reclaimEvery * time.Duration(s.chunks/chunksPerCount)
-	if s.garbage.adopted != adopted || time.Since(m.born)-s.garbage.counted >= maxAge {
-		*s = m.Stats()
-		s.garbage.Cooling = m.cooling()
-		s.garbage.counted, s.garbage.adopted = time.Since(m.born), adopted
+// recentGarbage counts the garbage as of the manifest in force. After a manifest it counts the chunks that have changed.
+// It counts all of a larger table less often, so that the time that writers spend here does not grow with the medium.
+func (m *Medium) recentGarbage() Garbage {
+	r := &m.recent
+	r.Lock()
+	defer r.Unlock()
+	adopted := m.adopted.Load()
+	whole := time.Since(m.born)-r.whole >= reclaimEvery*time.Duration(r.chunks/chunksPerCount)
+	if !whole && r.garbage.adopted == adopted {
+		return r.garbage
 	}
-	return *s
+	sum, chunks := Garbage{Cooling: m.cooling(), adopted: adopted}, 0
+	t, usual := m.classThresholds(), m.usual()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.eachChunk(func(c *chunk) {
+		if whole || !c.counted {
+			m.countGarbage(c, usual, t)
+		}
+		sum.add(c.garbage)
+		chunks++
+	})
+	if whole {
+		r.whole, r.chunks = time.Since(m.born), chunks
+	}
+	r.garbage = sum
+	return sum
+}
+
+func (m *Medium) countGarbage(c *chunk, usual atoll.BlockNo, t *thresholds) {
+	var s Stats
+	c.eachStored(func(o atoll.Ordinal, sl *slot) { m.addStats(&s, o, sl, usual, t) })
+	c.garbage = s.garbage
+	c.garbage.reclaimable, c.garbage.waiting, c.garbage.dead = s.Reclaimable, s.Waiting, s.Dead
+	c.counted = s.Open == 0 && s.Waiting == 0 // The count of such segments depends on the mark.
+}
+
+func (g *Garbage) add(part Garbage) {
+	g.Ready += part.Ready
+	g.Marked += part.Marked
+	g.Deferred += part.Deferred
+	g.reclaimable += part.reclaimable
+	g.waiting += part.waiting
+	g.dead += part.dead
 }

@@ -2,6 +2,7 @@ package medium
 
 import (
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -16,8 +17,15 @@ type table struct {
 	chunks atomic.Pointer[[]*chunk] // index by (ordinal-1)/chunkEntries; nil = all gone
 	rare   map[atoll.Ordinal]*rare
 	// moved tells, for a segment that blocks were moved into, which compacted
-	// segments they are of, and how many.
-	moved map[atoll.Ordinal]map[atoll.Ordinal]int32
+	// segments they are of.
+	moved sources
+	// remapsIn lists the segments whose remaps are stored in a segment.
+	remapsIn sources
+	// deltas has the ordinals in each delta of the manifest in force.
+	deltas map[Ref][]atoll.Ordinal
+	// These are the number of all remaps, and their stored size.
+	remaps      int
+	remapBlocks int64
 	// onlyIndex has the segments in which Encode has found nothing for a cold class. It is not stored.
 	onlyIndex map[atoll.Ordinal]bool
 	// live is the sum of all slots' live counts.
@@ -26,15 +34,27 @@ type table struct {
 
 // chunk is a run of chunkEntries slots.
 type chunk struct {
-	slots    [chunkEntries]slot
-	recount  atomic.Bool // Live was called since the counts were last frozen
-	dirty    bool        // differs from what ref points at
-	ref      Ref         // where the last manifest has it
-	used     int         // slots in use
+	links    []link // They are in the order of their slots.
+	ref      Ref    // where the last manifest has it
+	serial   uint64 // This is the serial number in that record.
+	used     int    // slots in use
 	firstOrd atoll.Ordinal
-	// referenced says that the last draft found blocks in use in every segment, so that none can be dropped.
-	referenced bool
+
+	recount atomicSlotSet // Live was called for these since a draft last took the counts.
+	changed slotSet       // These differ from the stored table.
+	watched slotSet       // These are open or have no blocks in use, so the next draft looks at them.
+	stored  slotSet       // Nodes may hold these.
+
+	garbage Garbage // This is the chunk's part of the last count.
+	counted bool    // No manifest has changed that part since.
+
+	remapMu sync.Mutex // It is also held for a change of remapAt, which readers need without the medium's mutex.
+	slots   [chunkEntries]slot
 }
+
+func chunkIndex(o atoll.Ordinal) int       { return int((o - 1) / chunkEntries) }
+func slotOf(o atoll.Ordinal) int           { return int((o - 1) % chunkEntries) }
+func firstOrdinal(index int) atoll.Ordinal { return atoll.Ordinal(index*chunkEntries + 1) }
 
 // slot is one segment.
 type slot struct {
@@ -44,12 +64,10 @@ type slot struct {
 	length atoll.BlockNo
 	size   atoll.BlockNo // as made; 0 not known
 	saved  int32         // live count of the last manifest
-	own    int32         // records of the manifest in force that lie here
-	remap  atomic.Pointer[remap]
+	own    int32         // blocks of the manifest in force that lie here
 	salt   atomic.Uint64 // crypt.Salt; set before the state, and never taken away
 
 	remapAt Ref   // The remap is stored here.
-	remaps  int32 // So many of the own records are remaps.
 	movedIn int32 // About so many of the blocks that were moved here are in use, by the saved counts.
 	removed bool  // The segment is compacted, and no node holds it any more.
 }
@@ -106,7 +124,7 @@ func (s *slot) body(m atoll.MediumID, o atoll.Ordinal) body {
 }
 
 func newTable() *table {
-	t := &table{rare: map[atoll.Ordinal]*rare{}, moved: map[atoll.Ordinal]map[atoll.Ordinal]int32{}, onlyIndex: map[atoll.Ordinal]bool{}}
+	t := &table{rare: map[atoll.Ordinal]*rare{}, moved: sources{}, remapsIn: sources{}, deltas: map[Ref][]atoll.Ordinal{}, onlyIndex: map[atoll.Ordinal]bool{}}
 	t.chunks.Store(&[]*chunk{})
 	return t
 }
@@ -166,7 +184,10 @@ func (t *table) set(o atoll.Ordinal, e entry) {
 	if e.Salt != 0 {
 		s.salt.Store(uint64(e.Salt))
 	}
-	s.remapAt, s.removed = e.Remap, e.Removed
+	if s.remapAt != e.Remap {
+		t.setRemap(o, e.Remap, e.Targets)
+	}
+	s.removed = e.Removed
 	if len(e.Unverified) == 0 {
 		delete(t.rare, o)
 	} else {
@@ -174,7 +195,23 @@ func (t *table) set(o atoll.Ordinal, e entry) {
 	}
 	s.info.Store(packInfo(e.State, e.Lane, e.Code, e.Copyset))
 	c.used = max(c.used, int((o-1)%chunkEntries)+1)
-	c.dirty = true
+	c.stored.add(slotOf(o))
+	t.touch(o)
+}
+
+// touch has the next manifest store a segment's entry.
+func (t *table) touch(o atoll.Ordinal) {
+	if c := t.chunkOf(o); c != nil {
+		c.changed.add(slotOf(o))
+		c.counted = false
+	}
+}
+
+// watch has the next draft look whether a segment can be dropped.
+func (t *table) watch(o atoll.Ordinal) {
+	if c := t.chunkOf(o); c != nil {
+		c.watched.add(slotOf(o))
+	}
 }
 
 // count adds to a segment's live blocks. It takes no lock.
@@ -184,53 +221,45 @@ func (t *table) count(o atoll.Ordinal, delta int) {
 	n := c.slots[(o-1)%chunkEntries].live.Add(int32(delta))
 	atoll.Assert(n >= 0, "live count of segment %d is %d", o, n)
 	t.live.Add(int64(delta))
-	c.recount.Store(true)
+	c.recount.add(slotOf(o))
 }
 
-// entryAt returns what a manifest is to say of slot i with count live.
-func (t *table) entryAt(c *chunk, i int, live int32) entry {
+// entryAt returns what a manifest is to say of slot i, with its saved count.
+func (t *table) entryAt(c *chunk, i int) entry {
 	s := &c.slots[i]
 	st, lane, copyset := s.get()
-	e := entry{State: st, Lane: lane, Code: s.code(), Copyset: copyset, Length: s.length, Size: s.size, Live: live, Salt: s.getSalt()}
-	e.Remap, e.Removed = s.remapAt, s.removed
+	e := entry{State: st, Lane: lane, Code: s.code(), Copyset: copyset, Length: s.length, Size: s.size, Live: s.saved, Salt: s.getSalt()}
+	e.Remap, e.Targets, e.Removed = s.remapAt, t.targets(c.firstOrd+atoll.Ordinal(i)), s.removed
 	if r := t.rare[c.firstOrd+atoll.Ordinal(i)]; r != nil {
 		e.Unverified = r.unverified
 	}
 	return e
 }
 
-// freeze returns the live counts of a chunk now.
-func (c *chunk) freeze() []int32 {
-	counts := make([]int32, c.used)
-	for i := range counts {
-		counts[i] = c.slots[i].live.Load()
+// load enters a stored chunk or delta into the table, which already has all its chunks.
+func (t *table) load(at partRef, part *tablePart) {
+	t.own(at.Ref, +1)
+	if at.Serial == 0 {
+		c := t.chunkOf(at.First)
+		c.ref, c.serial = at.Ref, part.serial
 	}
-	return counts
-}
-
-// counts returns the live counts that the last manifest has of a chunk.
-func (c *chunk) counts() []int32 {
-	counts := make([]int32, c.used)
-	for i := range counts {
-		counts[i] = c.slots[i].saved
-	}
-	return counts
-}
-
-// load fills the table with a decoded chunk.
-func (t *table) load(i int, ref Ref, entries []entry) {
-	c := &chunk{firstOrd: atoll.Ordinal(i*chunkEntries + 1), ref: ref}
-	t.install(i, c)
-	for j, e := range entries {
-		if e.State == stateNone {
-			continue
+	var ordinals []atoll.Ordinal
+	for _, r := range part.rows {
+		o := r.ordinal
+		t.save(o, r.Live)
+		t.set(o, r.entry)
+		t.live.Add(int64(r.Live - t.at(o).live.Swap(r.Live)))
+		t.chunkOf(o).changed.remove(slotOf(o))
+		if r.Live == 0 || r.State == stateOpen {
+			t.watch(o)
 		}
-		t.set(c.firstOrd+atoll.Ordinal(j), e)
-		c.slots[j].live.Store(e.Live)
-		c.slots[j].saved = e.Live
-		t.live.Add(int64(e.Live))
+		if at.Serial != 0 {
+			ordinals = append(ordinals, o)
+		}
 	}
-	c.dirty = false
+	if at.Serial != 0 {
+		t.deltas[at.Ref] = ordinals
+	}
 }
 
 // allGone reports whether every segment of a full chunk is gone, those below
@@ -264,10 +293,47 @@ func (c *chunk) each(fn func(o atoll.Ordinal, s *slot)) {
 	}
 }
 
-// own counts the manifest's own records in a segment.
+// eachStored calls fn for the segments of a chunk that nodes may hold. In an aged table, those are a tenth.
+func (c *chunk) eachStored(fn func(o atoll.Ordinal, s *slot)) {
+	for i := range c.stored.all {
+		s := &c.slots[i]
+		if st, _, _ := s.get(); st == stateGone || st == stateVirtual && s.removed {
+			c.stored.remove(i)
+		} else {
+			fn(c.firstOrd+atoll.Ordinal(i), s)
+		}
+	}
+}
+
+// chunksPerLock is how many chunks a walk visits before it lets others have the medium's mutex.
+const chunksPerLock = 16
+
+// eachChunk calls fn for every chunk in order. The caller holds m.mu, which is released now and then.
+func (m *Medium) eachChunk(fn func(*chunk)) {
+	for i, visited := 0, 0; i < len(*m.table.chunks.Load()); i++ {
+		c := (*m.table.chunks.Load())[i]
+		if c == nil {
+			continue
+		}
+		fn(c)
+		visited++
+		if visited%chunksPerLock == 0 {
+			m.mu.Unlock()
+			m.mu.Lock()
+		}
+	}
+}
+
+// eachStored is eachChunk for the segments that nodes may hold.
+func (m *Medium) eachStored(fn func(o atoll.Ordinal, s *slot)) {
+	m.eachChunk(func(c *chunk) { c.eachStored(fn) })
+}
+
+// own counts the blocks of one of the manifest's own records in their segment.
 func (t *table) own(r Ref, delta int32) {
-	if s := t.at(r.Ordinal); s != nil && !r.IsZero() {
-		s.own += delta
+	if c := t.chunkOf(r.Ordinal); c != nil {
+		c.slots[slotOf(r.Ordinal)].own += delta * int32(r.Blocks)
+		c.counted = false
 	}
 }
 
@@ -281,71 +347,11 @@ func (t *table) ownVersions(man *manifest, delta int32) {
 	}
 }
 
-// setRemap gives a segment its remap, which lies at ref; nil takes it away.
-func (t *table) setRemap(o atoll.Ordinal, ref Ref, r *remap) {
-	s := t.at(o)
-	if old := s.remap.Load(); old != nil {
-		for _, p := range old.targets {
-			delete(t.moved[p.ordinal], o)
-			if len(t.moved[p.ordinal]) == 0 {
-				delete(t.moved, p.ordinal)
-			}
-			if c := t.chunkOf(p.ordinal); c != nil {
-				c.referenced = false
-			}
-		}
-		t.countRemap(s, -1)
-	}
-	s.remap.Store(r)
-	s.remapAt = ref
-	if r == nil {
-		s.removed = false
-		return
-	}
-	for _, p := range r.targets {
-		if t.moved[p.ordinal] == nil {
-			t.moved[p.ordinal] = map[atoll.Ordinal]int32{}
-		}
-		t.moved[p.ordinal][o] = p.blocks
-	}
-	t.countRemap(s, +1)
-}
-
-// countRemap adds a slot's remap to the counts of the segments that hold it and its blocks, or subtracts it.
-func (t *table) countRemap(s *slot, sign int32) {
-	t.own(s.remapAt, sign)
-	if at := t.at(s.remapAt.Ordinal); at != nil {
-		at.remaps += sign
-	}
-	t.countMoved(s, sign)
-}
-
-// countMoved adds the saved count of a compacted segment to those that hold its blocks, or subtracts it.
-// It assumes that as large a part of the moved blocks has died in each.
-func (t *table) countMoved(s *slot, sign int32) {
-	r := s.remap.Load()
-	if r == nil {
-		return
-	}
-	total := int64(0)
-	for _, p := range r.targets {
-		total += int64(p.blocks)
-	}
-	for _, p := range r.targets {
-		if to := t.at(p.ordinal); to != nil {
-			share := (int64(s.saved)*int64(p.blocks) + total - 1) / max(total, 1)
-			to.movedIn += sign * min(p.blocks, int32(share))
-		}
-	}
-}
-
 // save sets the count that the manifest in force has of a segment.
-func (t *table) save(s *slot, count int32) {
-	if s.saved != count {
-		t.countMoved(s, -1)
-		s.saved = count
-		t.countMoved(s, +1)
-	}
+func (t *table) save(o atoll.Ordinal, count int32) {
+	t.countMoved(o, -1)
+	t.at(o).saved = count
+	t.countMoved(o, +1)
 }
 
 // taken returns about what a segment takes on disks. usual is the size of those
@@ -376,4 +382,16 @@ func (s *slot) likely() atoll.BlockNo {
 		return atoll.BlockNo(s.movedIn)
 	}
 	return atoll.BlockNo(s.movedIn + max(s.live.Load(), s.saved))
+}
+
+// fewOwnBlocks of a manifest are not worth keeping a segment for.
+const fewOwnBlocks = 64
+
+// needed is likely with the manifest's own blocks, unless they are few. Otherwise the table and the
+// versions' roots of a large medium would count as garbage, and be copied again and again.
+func (s *slot) needed() atoll.BlockNo {
+	if s.own <= fewOwnBlocks {
+		return min(s.likely(), s.length)
+	}
+	return min(s.likely()+atoll.BlockNo(s.own), s.length)
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // fakeOwned returns a medium without cluster, for drafts.
-func fakeOwned(segments int) *Medium {
-	m := newMedium(Options{}.withDefaults(), 1, catalog.Head{Medium: 1, Epoch: 1, Next: atoll.Ordinal(segments + 1)})
+func fakeOwned(t *testing.T, segments int) *Medium {
+	m := newMedium(Options{Catalog: emptyCatalog(t)}.withDefaults(), 1, catalog.Head{Medium: 1, Epoch: 1, Next: atoll.Ordinal(segments + 1)})
 	m.mu.man = &manifest{Medium: 1, Mark: Mark{Ordinal: 1, Seq: 1, Bulk: 1}}
 	for o := atoll.Ordinal(1); int(o) <= segments; o++ {
 		m.table.set(o, entry{State: stateLive, Copyset: 1, Length: 100})
@@ -26,10 +26,10 @@ func written(t *testing.T, m *Medium, ck *checkpoint) (chunks []int, d *draft) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range d.chunks {
-		if dc := &d.chunks[i]; dc.write {
-			chunks = append(chunks, dc.index)
-			dc.ref = Ref{Ordinal: 1, Copyset: 1, Block: 1, Blocks: 1, CRC: uint32(i)}
+	for i, dc := range d.eachChunk {
+		if dc.write {
+			chunks = append(chunks, i)
+			d.chunkRefs[i] = Ref{Ordinal: 1, Copyset: 1, Block: 1, Blocks: 1, CRC: uint32(i)}
 		}
 	}
 	d.refs()
@@ -41,7 +41,7 @@ func written(t *testing.T, m *Medium, ck *checkpoint) (chunks []int, d *draft) {
 // are all gone leave the table.
 func TestChunks(t *testing.T) {
 	const segments = 3*chunkEntries + 10
-	m := fakeOwned(segments)
+	m := fakeOwned(t, segments)
 	if got, _ := written(t, m, &checkpoint{mark: Mark{Ordinal: segments, Seq: 9, Bulk: 1}}); len(got) != 4 {
 		t.Fatalf("first manifest writes chunks %v", got)
 	}
@@ -56,7 +56,7 @@ func TestChunks(t *testing.T) {
 	if len(got) != 1 || got[0] != 1 {
 		t.Fatalf("one count changed, and chunks %v are written", got)
 	}
-	if es := d.chunks[1].entries; es[4].Live != 2 {
+	if es := m.appendRows(nil, d, d.chunks[1]); es[4].Live != 2 {
 		t.Fatalf("chunk has %+v", es[4])
 	}
 	// The manifest's own records keep segment 1 until they are elsewhere.
@@ -98,7 +98,7 @@ func TestDropRule(t *testing.T) {
 		{"manifest", entry{State: stateLive}, 4, 0, 0, 1, false},
 		{"open", entry{State: stateOpen}, 4, 0, 0, 0, false},
 	} {
-		m := fakeOwned(0)
+		m := fakeOwned(t, 0)
 		m.table.set(c.o, c.e)
 		m.table.count(c.o, c.live)
 		s := m.table.at(c.o)

@@ -14,11 +14,12 @@ import (
 
 // ReadState returns the versions in a medium's manifest, without becoming its primary.
 func ReadState(ctx context.Context, opts Options, id atoll.MediumID) (State, error) {
-	k, err := newForeign(opts.withDefaults(), id).current(ctx)
+	k, err := newForeign(opts, id).current(ctx)
 	if err != nil {
 		return State{}, err
 	}
-	return k.man.state(), nil
+	s := k.man.state()
+	return s.clone(), nil
 }
 
 // Clone is like the function Clone, for the view's version. The view's pin keeps that until the clone has its own (M9).

@@ -460,6 +460,14 @@ func readVersionRoot(ctx context.Context, nodes *stream.Nodes, id atoll.MediumID
 
 // readRecord reads a record of this package and checks it against its reference.
 func readRecord(ctx context.Context, nodes *stream.Nodes, id atoll.MediumID, r Ref) ([]byte, error) {
+	p, err := readBlocks(ctx, nodes, id, r)
+	if err != nil {
+		return nil, err
+	}
+	return p, r.verify(p)
+}
+
+func readBlocks(ctx context.Context, nodes *stream.Nodes, id atoll.MediumID, r Ref) ([]byte, error) {
 	if r.Blocks == 0 || r.Blocks > atoll.MaxBatchBlocks {
 		return nil, fmt.Errorf("read %d blocks at %d:%d: %w", r.Blocks, r.Ordinal, r.Block, atoll.ErrCorrupt)
 	}
@@ -467,10 +475,15 @@ func readRecord(ctx context.Context, nodes *stream.Nodes, id atoll.MediumID, r R
 	if err := nodes.Read(ctx, r.segment(id), r.Block, p); err != nil {
 		return nil, err
 	}
-	if c := segment.CRC(p); c != r.CRC {
-		return nil, fmt.Errorf("read %d:%d: checksum %08x, want %08x: %w", r.Ordinal, r.Block, c, r.CRC, atoll.ErrCorrupt)
-	}
 	return p, nil
+}
+
+// verify checks a record against its reference.
+func (r Ref) verify(p []byte) error {
+	if c := segment.CRC(p); c != r.CRC {
+		return fmt.Errorf("read %d:%d: checksum %08x, want %08x: %w", r.Ordinal, r.Block, c, r.CRC, atoll.ErrCorrupt)
+	}
+	return nil
 }
 
 // Pins returns how many clones and readers hold each version of the medium, as

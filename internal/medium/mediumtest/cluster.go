@@ -62,6 +62,12 @@ type member struct {
 // its own. It stops when the test ends; in a bubble call Close at its end.
 func NewCluster(t testing.TB, n int) *Cluster {
 	t.Helper()
+	return NewClusterAt(t, catalog.Level, n)
+}
+
+// NewClusterAt is NewCluster at a given format level.
+func NewClusterAt(t testing.TB, level, n int) *Cluster {
+	t.Helper()
 	c := &Cluster{stop: make(chan struct{}), t: t, id: atoll.UUID{1}, log: slog.New(slog.DiscardHandler)}
 	c.Memory = kv.NewMemory(kv.MemoryOptions{Delay: func(string) time.Duration { return time.Duration(c.slow.Load()) }})
 	if testing.Verbose() {
@@ -71,7 +77,7 @@ func NewCluster(t testing.TB, n int) *Cluster {
 	var err error
 	c.admin, err = catalog.Open(ctx, c.Memory.Client("nodes"), c.log)
 	c.must("open catalog", err)
-	_, err = c.admin.Init(ctx, catalog.Cluster{ID: c.id})
+	_, err = c.admin.Init(ctx, catalog.Cluster{ID: c.id, Level: level})
 	c.must("init cluster", err)
 	c.session, err = c.admin.OpenSession(ctx, catalog.Process{Host: "nodes"})
 	c.must("open session", err)
@@ -301,6 +307,8 @@ type Owner struct {
 	// Follows has the process open another session when one is lost, as servers do.
 	Follows bool
 	Keys    *crypt.Keyring
+	// ManifestAfter goes into the options of its media.
+	ManifestAfter int
 
 	c      *Cluster
 	dead   atomic.Bool // cut off: nothing it does has an effect or an answer
@@ -338,7 +346,7 @@ func (c *Cluster) Owner(name string) *Owner {
 func (o *Owner) Options() medium.Options {
 	opts := medium.Options{
 		Catalog: o.Catalog, Nodes: o.Nodes, Session: o.Session, Log: o.c.log.With("process", o.Name),
-		Grace: 100 * time.Millisecond, Sweep: time.Second, Keys: o.Keys,
+		Grace: 100 * time.Millisecond, Sweep: time.Second, Keys: o.Keys, ManifestAfter: o.ManifestAfter,
 	}
 	if o.Follows {
 		opts.Next = o.next

@@ -121,6 +121,7 @@ func (v *Volume) replayData(ctx context.Context, r medium.Record, pages uint64, 
 		return bad()
 	}
 	n := min(uint64(r.Blocks), pages-min(pages, r.Key))
+	v.pages.prefetchNodes(ctx, pageNo(r.Key))
 	if err := v.pages.prepare(ctx, pageNo(r.Key), n); err != nil {
 		return err
 	}

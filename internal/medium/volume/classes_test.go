@@ -35,7 +35,6 @@ func withClasses(t *testing.T, kind catalog.MediumKind, p catalog.Policy, test f
 		r := &classRig{Cluster: mediumtest.NewCluster(t, 7), t: t}
 		defer r.Close()
 		r.owner = r.Owner("owner")
-		no(t, r.owner.Catalog.RaiseLevel(t.Context(), catalog.LevelClasses))
 		for _, id := range r.IDs() {
 			no(t, r.owner.Catalog.SetNodeLabel(t.Context(), id, map[bool]string{true: "ssd", false: "hdd"}[id <= 3]))
 		}

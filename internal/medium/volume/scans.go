@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -20,8 +19,7 @@ const (
 	minCredit     = 16 << 20 // Less credit does not pay for a checkpoint.
 	idleRate      = 1 << 20  // A volume is idle while it reads and writes fewer bytes a second.
 	remapShare    = 4        // Reordering stops when a pool's remaps take this part of the maps' memory,
-	maxRemapBytes = 64 << 20 // or when one volume's take this much, because opening it loads them.
-	smallRemaps   = 64 << 10 // Less memory is not worth a part of the budget.
+	maxRemapBytes = 64 << 20 // or when one volume's take this much, because random reads need them all in the cache.
 )
 
 // fragmented reports whether so many extents slow the reading of so many pages.
@@ -29,8 +27,6 @@ func fragmented(extents, pages int) bool { return extents > 2 && extents*fragmen
 
 // scans records where long reads were fragmented, and so decides what is reordered and when.
 type scans struct {
-	remapBytes atomic.Int64
-
 	mu      sync.Mutex // mu guards the next three fields.
 	leaves  map[uint32]struct{}
 	credit  int64 // credit is how many bytes reordering may copy.
@@ -39,7 +35,6 @@ type scans struct {
 	// The first compactor owns the rest.
 	traffic int64 // traffic is the count of bytes read and written at the last check.
 	checked time.Time
-	memory  *budget.Part
 }
 
 func (s *scans) note(p pageNo, pages int) {
@@ -93,7 +88,6 @@ func (s *scans) idle(traffic int64, now time.Time) bool {
 // nothing else to do.
 func (v *Volume) reorderIfIdle(ctx context.Context) {
 	s := &v.scans
-	v.chargeRemaps()
 	if !s.idle(v.stats.readBytes.Load()+v.stats.writeBytes.Load(), time.Now()) {
 		return
 	}
@@ -104,36 +98,25 @@ func (v *Volume) reorderIfIdle(ctx context.Context) {
 	defer v.pool.reordering.Store(false)
 	done, cost, err := v.Reorder(ctx, leaves, credit)
 	s.spend(leaves[:done], cost)
-	v.chargeRemaps()
 	if err != nil && ctx.Err() == nil {
 		v.log.InfoContext(ctx, "reordering abandoned", "err", err)
 	}
 }
 
-// chargeRemaps counts the remaps against the memory of maps.
-func (v *Volume) chargeRemaps() {
-	m, ok := v.store.(onMedium)
-	if !ok {
-		return
+func (v *Volume) remapBytes() int64 {
+	if m, ok := v.store.(onMedium); ok {
+		return m.RemapBytes()
 	}
-	s, bytes := &v.scans, m.RemapBytes()
-	s.remapBytes.Store(bytes)
-	if share := v.opts.Memory.Share(budget.Maps); s.memory == nil && share != nil && bytes > smallRemaps {
-		s.memory = share.Join(nil)
-		context.AfterFunc(v.ctx, s.memory.Leave)
-	}
-	if s.memory != nil {
-		s.memory.Set(bytes)
-	}
+	return 0
 }
 
 // remapsFit reports whether the remaps may grow by another pass.
 func (v *Volume) remapsFit() bool {
 	var sum int64
 	for _, other := range v.pool.list() {
-		sum += other.scans.remapBytes.Load()
+		sum += other.remapBytes()
 	}
-	return sum < v.mapMemory()/remapShare && v.scans.remapBytes.Load() < maxRemapBytes
+	return sum < v.mapMemory()/remapShare && v.remapBytes() < maxRemapBytes
 }
 
 // mapMemory returns the most memory that maps may use.

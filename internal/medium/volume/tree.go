@@ -54,6 +54,8 @@ type tree struct {
 	hand   int
 	mem    int64 // bytes of the leaves in ring
 	dirtyN int   // dirty leaves of the current epoch
+
+	puts, dirtyNodes int64 // These count the writes of the current epoch, and the nodes that it has changed.
 }
 
 func newTree(pages uint64) *tree {
@@ -158,6 +160,7 @@ func (t *tree) needNodes(p pageNo, n uint64) want {
 // put records the locations of consecutive pages from p on, without needing to
 // know the old ones. The nodes must be loaded.
 func (t *tree) put(p pageNo, locs []atoll.Location) {
+	t.puts++
 	for len(locs) > 0 {
 		count := min(len(locs), fan-p.slot())
 		l := t.writable(p.leafIdx())
@@ -259,6 +262,9 @@ func (t *tree) writableNode(ni uint32) *node {
 	case e.node.birth <= t.shared:
 		c := *e.node
 		e.node = &c
+	}
+	if e.node.birth != t.epoch {
+		t.dirtyNodes++
 	}
 	e.node.birth, e.node.dirty = t.epoch, true
 	return e.node

@@ -27,7 +27,7 @@ func (t *tree) freeze(size int64) *version {
 	t.shared, t.frozen = t.epoch, append(t.frozen, v)
 	t.epoch++
 	t.led = t.led.heir()
-	t.dirtyN = 0
+	t.dirtyN, t.puts, t.dirtyNodes = 0, 0, 0
 	return v
 }
 

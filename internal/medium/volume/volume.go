@@ -128,6 +128,8 @@ type Volume struct {
 	logBytes atomic.Int64  // in the hot lane since the last checkpoint
 	commits  chan struct{} // holds a token while a manifest is being changed
 
+	replayChecked atomic.Int64 // The seeks of a replay were last estimated then, in nanoseconds of the clock.
+
 	uncertain uncertainPages
 	external  Pages // If it is set, external replaces the map and the log.
 

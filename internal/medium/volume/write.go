@@ -272,7 +272,9 @@ func (v *Volume) apply(p pageNo, op *logOp) {
 func (v *Volume) logged(blocks int) {
 	n := int64(blocks+1) * atoll.BlockSize
 	v.noteLogged(n)
-	if v.logBytes.Add(n) > v.opts.CheckpointBytes || v.pages.crowded() {
+	logged := v.logBytes.Add(n)
+	v.boundReplay(logged)
+	if logged > v.opts.CheckpointBytes || v.pages.crowded() {
 		v.kickCheckpoint()
 	}
 }

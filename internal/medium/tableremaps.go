@@ -1,0 +1,190 @@
+package medium
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sort"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// The table knows where each remap is stored, and how many blocks it has in which segments. That
+// suffices to decide what to keep and to compact. The remap itself is read when a block is needed.
+
+// link is a target of the remap of one of a chunk's slots.
+type link struct {
+	slot int32
+	target
+}
+
+// linksOf returns the range of a slot in c.links.
+func (c *chunk) linksOf(i int) (from, to int) {
+	from = sort.Search(len(c.links), func(k int) bool { return int(c.links[k].slot) >= i })
+	to = from
+	for to < len(c.links) && int(c.links[to].slot) == i {
+		to++
+	}
+	return from, to
+}
+
+// targets returns the targets of a segment's remap.
+func (t *table) targets(o atoll.Ordinal) (list []target) {
+	c := t.chunkOf(o)
+	from, to := c.linksOf(slotOf(o))
+	for _, l := range c.links[from:to] {
+		list = append(list, l.target)
+	}
+	return list
+}
+
+// sources lists compacted segments under another segment.
+type sources map[atoll.Ordinal][]atoll.Ordinal
+
+func (s sources) add(under, o atoll.Ordinal) { s[under] = append(s[under], o) }
+
+func (s sources) remove(under, o atoll.Ordinal) {
+	s[under] = slices.DeleteFunc(s[under], func(q atoll.Ordinal) bool { return q == o })
+	if len(s[under]) == 0 {
+		delete(s, under)
+	}
+}
+
+// setRemap records that a segment's remap lies at ref. The zero ref takes it away.
+func (t *table) setRemap(o atoll.Ordinal, ref Ref, targets []target) {
+	c, i := t.chunkOf(o), slotOf(o)
+	s := &c.slots[i]
+	from, to := c.linksOf(i)
+	if !s.remapAt.IsZero() {
+		for _, l := range c.links[from:to] {
+			t.moved.remove(l.ordinal, o)
+			t.watch(l.ordinal)
+		}
+		t.remapsIn.remove(s.remapAt.Ordinal, o)
+		t.countRemap(o, -1)
+	}
+	c.remapMu.Lock()
+	s.remapAt = ref
+	c.remapMu.Unlock()
+	c.links = slices.Delete(c.links, from, to)
+	if ref.IsZero() {
+		return
+	}
+	for k, p := range targets {
+		c.links = slices.Insert(c.links, from+k, link{int32(i), p})
+		t.moved.add(p.ordinal, o)
+	}
+	t.remapsIn.add(ref.Ordinal, o)
+	t.countRemap(o, +1)
+}
+
+// countRemap adds a segment's remap to the totals, and to the counts of the segments that hold it and its blocks, or subtracts it.
+func (t *table) countRemap(o atoll.Ordinal, sign int32) {
+	ref := t.at(o).remapAt
+	t.remaps += int(sign)
+	t.remapBlocks += int64(sign) * int64(ref.Blocks)
+	t.own(ref, sign)
+	t.countMoved(o, sign)
+}
+
+// countMoved adds the saved count of a compacted segment to those that hold its blocks, or subtracts it.
+// It assumes that as large a part of the moved blocks has died in each.
+func (t *table) countMoved(o atoll.Ordinal, sign int32) {
+	c, i := t.chunkOf(o), slotOf(o)
+	from, to := c.linksOf(i)
+	total := int64(0)
+	for _, l := range c.links[from:to] {
+		total += int64(l.blocks)
+	}
+	for _, l := range c.links[from:to] {
+		if holder := t.chunkOf(l.ordinal); holder != nil {
+			share := (int64(c.slots[i].saved)*int64(l.blocks) + total - 1) / max(total, 1)
+			holder.slots[slotOf(l.ordinal)].movedIn += sign * min(l.blocks, int32(share))
+			holder.counted = false
+		}
+	}
+}
+
+// remapRef returns where the remap of a segment is, or zero unless it is compacted. It does not need the medium's mutex.
+func (t *table) remapRef(o atoll.Ordinal) Ref {
+	c := t.chunkOf(o)
+	if c == nil {
+		return Ref{}
+	}
+	s := &c.slots[slotOf(o)]
+	if st, _, _ := s.get(); st != stateVirtual {
+		return Ref{}
+	}
+	c.remapMu.Lock()
+	defer c.remapMu.Unlock()
+	return s.remapAt
+}
+
+// remapOf returns the remap of a segment, or nil unless it is compacted.
+func (m *Medium) remapOf(ctx context.Context, o atoll.Ordinal) (*remap, error) {
+	for {
+		ref := m.table.remapRef(o)
+		if ref.IsZero() {
+			return nil, nil
+		}
+		r, err := cached(m.opts.Cache, m.id, ref, func() (*remap, error) { return m.readRemap(ctx, o, ref) })
+		if err == nil || m.table.remapRef(o) == ref {
+			return r, err
+		}
+	}
+}
+
+// readRemap reads a remap from the nodes. One that they lack is ErrCorrupt, since ErrNotExist would mean that the blocks are dead.
+func (m *Medium) readRemap(ctx context.Context, o atoll.Ordinal, ref Ref) (*remap, error) {
+	r, err := readRemap(m.id, o, ref, func(r Ref) ([]byte, error) { return m.readOwn(ctx, r) })
+	if Damaged(err) {
+		return nil, fmt.Errorf("%v: %w", err, atoll.ErrCorrupt)
+	}
+	return r, err
+}
+
+// remapReads is how many remaps one caller reads at a time.
+const remapReads = 16
+
+// eachInParallel calls fn for some segments, remapReads at a time, until it fails.
+func eachInParallel(list []atoll.Ordinal, fn func(atoll.Ordinal) error) error {
+	g, failed := errgroup.WithContext(context.Background())
+	g.SetLimit(remapReads)
+	for _, o := range list {
+		if failed.Err() == nil {
+			g.Go(func() error { return fn(o) })
+		}
+	}
+	return g.Wait()
+}
+
+// remapsOf returns the remaps of those segments that have one. After an error it returns some.
+func (m *Medium) remapsOf(ctx context.Context, list []atoll.Ordinal) (map[atoll.Ordinal]*remap, error) {
+	var mu sync.Mutex
+	found := map[atoll.Ordinal]*remap{}
+	err := eachInParallel(list, func(o atoll.Ordinal) error {
+		r, err := m.remapOf(ctx, o)
+		if r != nil {
+			mu.Lock()
+			found[o] = r
+			mu.Unlock()
+		}
+		return err
+	})
+	return found, err
+}
+
+// remapsInto returns the remaps that lead into some segments.
+func (m *Medium) remapsInto(ctx context.Context, targets ...atoll.Ordinal) (map[atoll.Ordinal]*remap, error) {
+	var list []atoll.Ordinal
+	m.mu.Lock()
+	for _, o := range targets {
+		list = append(list, m.table.moved[o]...)
+	}
+	m.mu.Unlock()
+	slices.Sort(list)
+	return m.remapsOf(ctx, slices.Compact(list))
+}
