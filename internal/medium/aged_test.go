@@ -64,6 +64,7 @@ func checkpointInMemory(t testing.TB, m *Medium) {
 }
 
 func TestWritersCountLargeTablesSeldom(t *testing.T) {
+	tiertest.Standard(t)
 	counted := func(stored int) (chunks int) {
 		synctest.Test(t, func(t *testing.T) {
 			m := aged(t, stored)

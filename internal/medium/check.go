@@ -290,32 +290,14 @@ func (m *Medium) checkMoved() (bad []error) {
 	return bad
 }
 
-// checkRemaps reads every remap from the nodes. It ends at the first that they cannot be asked for.
+// checkRemaps compares the stored remaps with the table.
 func (m *Medium) checkRemaps(ctx context.Context) (bad []error) {
-	var list []atoll.Ordinal
-	m.mu.Lock()
-	for _, some := range m.table.remapsIn {
-		list = append(list, some...)
-	}
-	m.mu.Unlock()
-	err := eachInParallel(list, func(o atoll.Ordinal) error {
-		ref := m.table.remapRef(o)
-		if ref.IsZero() {
-			return nil
-		}
-		r, err := m.readRemap(ctx, o, ref)
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		switch {
-		case m.table.remapRef(o) != ref: // A manifest has replaced it meanwhile.
-		case Damaged(err):
-			bad = append(bad, err)
-		case err != nil:
-			return err
-		default:
+	err := m.readAllRemaps(ctx, func(o atoll.Ordinal, r *remap, damage error) {
+		if damage != nil {
+			bad = append(bad, damage)
+		} else {
 			bad = append(bad, m.checkRemap(o, r)...)
 		}
-		return nil
 	})
 	if err != nil {
 		bad = append(bad, err)

@@ -320,7 +320,7 @@ func (m *Medium) copier(ctx context.Context, o atoll.Ordinal, live []Run) (*copi
 	}
 	c := &copier{m: m, from: from, length: length, moves: map[atoll.Ordinal][]move{}}
 	if c.remaps, err = m.remapsInto(ctx, o); err == nil {
-		err = c.plan(live)
+		err = cmp.Or(c.plan(live), m.prefetchRemapsIn(ctx, o))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("compact segment %v: %w", from.seg, err)

@@ -272,6 +272,9 @@ func (f *foreign) root(ctx context.Context, number uint64) (p []byte, err error)
 		if v == nil {
 			return fmt.Errorf("read root of version %d of medium %v: %w", number, f.id, atoll.ErrNotExist)
 		}
+		if _, err := f.entry(ctx, k, v.At.Ordinal()); err != nil { // A version is of no use without the table.
+			return err
+		}
 		p, err = readVersionRoot(ctx, f.opts.Nodes, f.id, v)
 		return err
 	})

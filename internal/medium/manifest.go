@@ -68,9 +68,15 @@ type draft struct {
 	tableBlocks int64                   // So much was written of chunks and deltas.
 }
 
-// maxTableCost is the most blocks of chunks and deltas that count as a manifest's cost. A checkpoint may
-// write far more, which says nothing about what the next compaction will.
-const maxTableCost = 64
+// cost returns how many of the blocks that a draft has written the next compaction may have to write too. A
+// checkpoint or a merge of deltas can write most of the table, which says nothing about that.
+func (d *draft) cost(written int64) int64 {
+	const usualTableBlocks = 64
+	if compacts := d.ck != nil && d.ck.moved != nil; compacts && !d.useDeltas {
+		return written
+	}
+	return max(0, written-max(0, d.tableBlocks-usualTableBlocks))
+}
 
 // maxLeave bounds how many own records a manifest writes anew only to free the
 // segments that they keep; those of a victim of compaction come on top.
@@ -115,7 +121,7 @@ func (m *Medium) writeManifest(ctx context.Context, ck *checkpoint) error {
 		}
 	}
 	if d != nil {
-		m.cost.Store(max(0, m.written.Load()-before-max(0, d.tableBlocks-maxTableCost)))
+		m.cost.Store(d.cost(m.written.Load() - before))
 	}
 	if err != nil {
 		if d != nil {

@@ -132,6 +132,8 @@ type Medium struct {
 	sweeps chan struct{}      // something for sweep to do
 	wg     sync.WaitGroup
 
+	copyRemapsAfter time.Time // Until then no manifest copies remaps that it need not. Whoever writes one owns it.
+
 	minimumUsed chan struct{} // minimumUsed wakes followMinimum.
 	noting      chan struct{} // noting is held while a note is drafted and appended.
 

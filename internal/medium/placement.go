@@ -87,16 +87,14 @@ func (l *line) placement(ctx context.Context) ([]Placement, error) {
 	if last := l.placed.Load(); last != nil && time.Since(last.at) < inheritedAge {
 		return last.list, nil
 	}
-	var all []Placement
+	p := placements{index: map[placementKey]int{}}
 	for _, f := range l.from {
-		list, err := newForeign(f.opts, f.id).placement(ctx)
-		if err != nil {
+		if err := newForeign(f.opts, f.id).place(ctx, &p); err != nil {
 			return nil, err
 		}
-		all = append(all, list...)
 	}
-	l.placed.Store(&inheritedPlacement{all, time.Now()})
-	return all, nil
+	l.placed.Store(&inheritedPlacement{p.list, time.Now()})
+	return p.list, nil
 }
 
 // tails returns how many blocks each lane has written to its last segment.

@@ -38,43 +38,19 @@ func RecordedPlacement(ctx context.Context, opts Options, st *catalog.State, id 
 	return p.list, nil
 }
 
-// placementAgePerChunk is how much longer the placement of an ancestor is reused for each further chunk of its table.
-const placementAgePerChunk = time.Second / 2
-
-// ancestorPlacement is where an ancestor's segments were. Its clones share it through the cache, under the zero Ref.
-type ancestorPlacement struct {
-	sem     chan struct{} // It guards the other fields.
-	list    []Placement
-	expires time.Time
-}
-
-func (*ancestorPlacement) memory() int { return atoll.BlockSize }
-
-// placement reports where the segments in use of a recent manifest are.
-func (f *foreign) placement(ctx context.Context) ([]Placement, error) {
-	shared, _ := cached(f.opts.Cache, f.id, Ref{}, func() (*ancestorPlacement, error) {
-		return &ancestorPlacement{sem: make(chan struct{}, 1)}, nil
-	})
-	if err := acquire(ctx, shared.sem); err != nil {
-		return nil, err
-	}
-	defer func() { <-shared.sem }()
-	if time.Now().Before(shared.expires) {
-		return shared.list, nil
-	}
-	err := f.attempt(ctx, func(k *known) error {
+// place adds the segments in use of a recent manifest to a clone's placements.
+func (f *foreign) place(ctx context.Context, p *placements) error {
+	return f.attempt(ctx, func(k *known) error {
 		entries, err := k.man.entries(f.blocks(ctx), (*entry).inUse)
 		if err != nil {
 			return err
 		}
-		p := placements{st: f.opts.Catalog.State(), index: map[placementKey]int{}}
+		p.st = f.opts.Catalog.State()
 		for _, o := range slices.Sorted(maps.Keys(entries)) {
 			p.add(f.id, o, entries[o], true)
 		}
-		shared.list, shared.expires = p.list, time.Now().Add(time.Duration(len(k.man.Chunks)-1)*placementAgePerChunk)
 		return nil
 	})
-	return shared.list, err
 }
 
 // inUse reports whether a segment may hold blocks of a version.

@@ -197,3 +197,39 @@ func (m *Medium) salvageRemap(o atoll.Ordinal, err error) error {
 	m.loss.DataBytes += int64(s.saved) * atoll.BlockSize
 	return nil
 }
+
+// SalvageRemaps gives up the blocks of an open medium whose remaps no replica has, or with dryRun only counts them. Until
+// then, the segments that hold those blocks cannot be compacted.
+func (m *Medium) SalvageRemaps(ctx context.Context, dryRun bool) (loss Loss, err error) {
+	var lost []atoll.Ordinal
+	err = m.readAllRemaps(ctx, func(o atoll.Ordinal, _ *remap, damage error) {
+		if damage != nil {
+			lost = append(lost, o)
+		}
+	})
+	if err != nil || len(lost) == 0 {
+		return loss, err
+	}
+	if err := acquire(ctx, m.moves); err != nil {
+		return loss, err
+	}
+	defer func() { <-m.moves }()
+	c := &compaction{remaps: map[atoll.Ordinal]*remap{}}
+	for _, o := range lost {
+		r, err := m.remapOf(ctx, o) // The cache may still have it.
+		switch {
+		case Damaged(err):
+			live, _ := m.LiveBlocks(o)
+			loss.DataBytes += int64(live) * atoll.BlockSize
+			c.remaps[o] = newRemap(m.id, o, nil)
+		case err != nil:
+			return Loss{}, err
+		case r != nil:
+			c.remaps[o] = r
+		}
+	}
+	if dryRun {
+		return loss, nil
+	}
+	return loss, m.writeManifest(ctx, &checkpoint{moved: c})
+}

@@ -112,6 +112,22 @@ func TestLostRemapCostsOnlyItsBlocks(t *testing.T) {
 	})
 }
 
+func TestSalvageReleasesWhatALostRemapKeeps(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		ctx, b := t.Context(), loseRemap(t, compactedBook(t, c.Owner("one")))
+		for _, dryRun := range []bool{true, false} {
+			if loss, err := b.m.SalvageRemaps(ctx, dryRun); err != nil || loss.DataBytes != atoll.BlockSize {
+				t.Errorf("dry run %t: %+v, %v", dryRun, loss, err)
+			}
+		}
+		must(t, b.checkpoint())
+		must(t, b.m.Check(ctx))
+		if err := readAll(b.m, b.cur); !medium.Damaged(err) {
+			t.Errorf("a block that was given up reads: %v", err)
+		}
+	})
+}
+
 func TestTableKeepsItsFormatUntilFinalized(t *testing.T) {
 	atLevel(t, catalog.LevelTableDeltas-1, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		o := c.Owner("one")

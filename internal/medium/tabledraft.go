@@ -3,6 +3,7 @@ package medium
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
@@ -123,7 +124,7 @@ func (m *Medium) draftSegment(d *draft, dc *draftChunk, i int) {
 	case m.unused(d, o, s, count):
 		d.dropped = append(d.dropped, o)
 		dc.changed.add(i)
-	case len(m.table.remapsIn[o]) > 0 && m.onlyOwnRecords(d, o, s):
+	case len(m.table.remapsIn[o]) > 0 && m.onlyOwnRecords(d, o, s) && time.Now().After(m.copyRemapsAfter):
 		d.emptied = append(d.emptied, o)
 	}
 	kept := st == stateLive || st == stateVirtual || s.own != 0

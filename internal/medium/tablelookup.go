@@ -89,7 +89,7 @@ func (f *foreign) entry(ctx context.Context, k *known, o atoll.Ordinal) (entry, 
 		return cached(f.opts.Cache, f.id, at.Ref, func() (*cachedPart, error) {
 			t, err := at.read(f.id, f.blocks(ctx))
 			if err != nil {
-				return nil, err
+				return nil, f.opts.orLost(at.Ref.segment(f.id), err)
 			}
 			return newCachedPart(t), nil
 		})

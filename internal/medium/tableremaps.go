@@ -188,3 +188,41 @@ func (m *Medium) remapsInto(ctx context.Context, targets ...atoll.Ordinal) (map[
 	slices.Sort(list)
 	return m.remapsOf(ctx, slices.Compact(list))
 }
+
+// prefetchRemapsIn reads the remaps that are stored in a segment, so that the manifest which empties it need not
+// hold up others for them.
+func (m *Medium) prefetchRemapsIn(ctx context.Context, o atoll.Ordinal) error {
+	m.mu.Lock()
+	list := slices.Clone(m.table.remapsIn[o])
+	m.mu.Unlock()
+	_, err := m.remapsOf(ctx, list)
+	return err
+}
+
+// readAllRemaps reads every remap from the nodes, and calls fn with it or its damage while holding m.mu. It
+// ends at the first that the nodes cannot be asked for.
+func (m *Medium) readAllRemaps(ctx context.Context, fn func(o atoll.Ordinal, r *remap, damage error)) error {
+	var list []atoll.Ordinal
+	m.mu.Lock()
+	for _, some := range m.table.remapsIn {
+		list = append(list, some...)
+	}
+	m.mu.Unlock()
+	return eachInParallel(list, func(o atoll.Ordinal) error {
+		ref := m.table.remapRef(o)
+		if ref.IsZero() {
+			return nil
+		}
+		r, err := m.readRemap(ctx, o, ref)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.table.remapRef(o) != ref { // A manifest has replaced it meanwhile.
+			return nil
+		}
+		if err != nil && !Damaged(err) {
+			return err
+		}
+		fn(o, r, err)
+		return nil
+	})
+}

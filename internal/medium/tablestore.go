@@ -12,8 +12,12 @@ import (
 
 // This file writes what a draft changes in the segment table.
 
-// optionalCopyTime is how long a manifest waits for remaps that it copies only to free their segments.
-const optionalCopyTime = time.Second
+// A manifest waits optionalCopyTime for remaps that it copies only to free their segments. If that
+// fails, those of the next optionalCopyPause do not try.
+const (
+	optionalCopyTime  = time.Second
+	optionalCopyPause = time.Minute
+)
 
 // loadLeavingRemaps reads the remaps that a draft copies. One that cannot be read stays where it is,
 // unless the draft compacts its segment.
@@ -39,7 +43,8 @@ func (m *Medium) loadLeavingRemaps(ctx context.Context, d *draft) error {
 	defer cancel()
 	found, err = m.remapsOf(ctx, optional)
 	if err != nil {
-		m.log.Debug("remaps not copied; the next manifest retries", "medium", m.id, "err", err)
+		m.copyRemapsAfter = time.Now().Add(optionalCopyPause)
+		m.log.Debug("remaps not copied; a later manifest retries", "medium", m.id, "err", err)
 	}
 	maps.Copy(d.remaps, found)
 	return nil

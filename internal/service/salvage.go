@@ -29,8 +29,7 @@ func (b *Backend) SalvageVolume(ctx context.Context, r *atollv1.SalvageVolumeReq
 func (b *Backend) salvageVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.SalvageVolumeRequest) (*atollv1.SalvageVolumeResponse, error) {
 	cause := b.tryOpen(ctx, rec)
 	if cause == nil {
-		return nil, api.WithHint(fmt.Errorf("%s opens, and needs no salvage: %w", naming.Called(rec), atoll.ErrInvalid),
-			`to get past damaged data, pass --allow-holes to "atoll cp" or an export`)
+		return b.salvageOpen(ctx, rec, r.DryRun)
 	}
 	if !mediaset.Unopenable(cause) || mediaset.Receiving(rec) {
 		return nil, cause
@@ -47,6 +46,28 @@ func (b *Backend) salvageVolumeHere(ctx context.Context, rec catalog.Medium, r *
 	b.noteLoss(ctx, rec, out.Losses)
 	if err := b.tryOpen(ctx, rec); err != nil {
 		out.OpenError = err.Error()
+	}
+	return out, nil
+}
+
+// salvageOpen is SalvageVolume for a medium that opens.
+func (b *Backend) salvageOpen(ctx context.Context, rec catalog.Medium, dryRun bool) (*atollv1.SalvageVolumeResponse, error) {
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	defer o.Release()
+	loss, err := o.Medium().SalvageRemaps(ctx, dryRun)
+	if err != nil {
+		return nil, naming.Named(err, rec)
+	}
+	if loss.DataBytes == 0 {
+		return nil, api.WithHint(fmt.Errorf("%s opens, and needs no salvage: %w", naming.Called(rec), atoll.ErrInvalid),
+			`to get past damaged data, pass --allow-holes to "atoll cp" or an export`)
+	}
+	out := &atollv1.SalvageVolumeResponse{Losses: describeLoss(loss)}
+	if !dryRun {
+		b.noteLoss(ctx, rec, out.Losses)
 	}
 	return out, nil
 }
