@@ -226,7 +226,7 @@ func (d *Dir) List(dir string) ([]DirEntry, error) {
 }
 
 // Names calls fn with each name in a directory.
-func (d *Dir) Names(dir string, fn func(name string)) error {
+func (d *Dir) Names(dir string, fn func(name string) error) error {
 	if err := CheckName(dir, true); err != nil {
 		return err
 	}
@@ -244,7 +244,9 @@ func (d *Dir) Names(dir string, fn func(name string)) error {
 			return wrap("list", dir, err)
 		}
 		for _, name := range names {
-			fn(name)
+			if err := fn(name); err != nil {
+				return err
+			}
 		}
 	}
 }

@@ -129,7 +129,7 @@ func (f *Fault) List(dir string) ([]DirEntry, error) {
 }
 
 // Names calls fn with each name in a directory.
-func (f *Fault) Names(dir string, fn func(name string)) error {
+func (f *Fault) Names(dir string, fn func(name string) error) error {
 	if _, err := f.befall(OpList, dir, 0, 0); err != nil {
 		return err
 	}

@@ -24,8 +24,8 @@ type FS interface {
 	// List returns the entries of a directory in ascending order of name.
 	List(dir string) ([]DirEntry, error)
 	// Names calls fn with each name in a directory, in any order. Unlike List, it
-	// reads no inodes. fn must not change the directory.
-	Names(dir string, fn func(name string)) error
+	// reads no inodes. fn must not change the directory. Its first error ends the listing.
+	Names(dir string, fn func(name string) error) error
 	// SyncDir makes the entries of dir durable.
 	SyncDir(dir string) error
 	// Lock takes an exclusive lock on name (made if absent) that ends with the

@@ -209,11 +209,14 @@ func (n *Node) putState(st state) error {
 
 // fenceAbsent fences a segment that is not here.
 func (n *Node) fenceAbsent(id atoll.SegmentID, epoch atoll.Epoch) (wire.Tail, error) {
-	st, _ := n.states.get(id)
+	st, known := n.states.get(id)
 	if epoch < st.epoch {
 		return wire.Tail{}, fmt.Errorf("fence segment %v: epoch %v, fenced at %v: %w", id, epoch, st.epoch, atoll.ErrFenced)
 	}
 	st.id, st.epoch = id, epoch
+	if !known {
+		st.flags = fencedFirst
+	}
 	if err := n.putState(st); err != nil {
 		return wire.Tail{}, fmt.Errorf("fence segment %v: %w", id, err)
 	}
@@ -464,7 +467,7 @@ func (n *Node) Delete(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch
 			return fmt.Errorf("delete segment %v: %w", id, err)
 		}
 	}
-	if err := n.putState(state{id: id, flags: deleted, epoch: epoch}); err != nil {
+	if err := n.putState(state{id: id, flags: deleted | st.flags&fencedFirst, epoch: epoch}); err != nil {
 		return fmt.Errorf("delete segment %v: %w", id, err)
 	}
 	if s == nil {
@@ -536,5 +539,6 @@ func (n *Node) freeFile(s *seg, st state, missing bool) error {
 		n.diskFailed(err)
 		return fmt.Errorf("delete segment %v: %w", s.id, err)
 	}
+	n.states.fileRemoved(s.id)
 	return nil
 }

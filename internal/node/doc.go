@@ -38,9 +38,15 @@
 //	S7  Bytes are read by the rules of package segment and verified each time.
 //	S8  Open takes a sealed segment's length, size and fence from the states. Its
 //	    footer is checked before any of its bytes, or its tail, is handed out.
+//	S9  The state of an absent segment is forgotten only after its file is durably
+//	    gone and 4,096 later ones were recorded, and never if it was fenced before
+//	    its creation (tombstones.go).
+//	S10 A large directory is compared with the states after Open, unless they are in
+//	    doubt. Until then, a call that changes an absent segment first looks for its file.
 //
 // Locks: Node.mu guards the map of segments; seg.mu one segment's fields; both
 // are held for memory work only, and seg.mu is taken after Node.mu if both are.
+// So are the locks of the states and of the turns.
 // Operations that change a segment other than by appending take turns by its id
 // (turns), and wait for the commit loop with a barrier. Everything waits on
 // channels, so that a node lives in a testing/synctest bubble.

@@ -43,7 +43,7 @@ func (n *Node) Evict(ctx context.Context, id atoll.SegmentID) error {
 	return nil
 }
 
-// FencedAt returns the epoch below which the node refuses a segment. It outlives an eviction.
+// FencedAt returns the epoch below which the node refuses a segment. It outlives an eviction (S9).
 func (n *Node) FencedAt(id atoll.SegmentID) atoll.Epoch {
 	st, _ := n.states.get(id)
 	return st.epoch

@@ -11,7 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/wire"
 )
 
-func TestOpenTouchesNoSealedSegment(t *testing.T) {
+func TestGrowthOpenTouchesNoSealedSegment(t *testing.T) {
 	for _, size := range growthSizes() {
 		for _, clean := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {

@@ -12,28 +12,12 @@ import (
 // load builds the map of segments from the states and the files (S3, S4). It
 // brings the states up to date for the states file that is written next.
 func (n *Node) load(loaded *loadedStates) error {
-	there := map[atoll.SegmentID]bool{}
-	var unexpected []atoll.SegmentID
-	err := n.fs.Names(segmentsDir, func(name string) {
-		n.opts.Progress()
-		id, ok := parseSegmentName(name)
-		if !ok {
-			n.log.Warn("unknown file ignored", "name", segmentsDir+"/"+name)
-			return
-		}
-		there[id] = true
-		if loaded.all[id].flags&(exists|deleted) != exists {
-			unexpected = append(unexpected, id)
-		}
-	})
-	if err != nil {
-		return err
-	}
-	for _, id := range unexpected {
-		if err := n.adoptOrRemove(id, loaded); err != nil {
+	var there map[atoll.SegmentID]bool
+	if !n.listsLater(loaded) {
+		var err error
+		if there, err = n.loadFiles(loaded); err != nil {
 			return err
 		}
-		n.opts.Progress()
 	}
 	for id, st := range loaded.all {
 		if st.flags&exists == 0 {
@@ -45,7 +29,7 @@ func (n *Node) load(loaded *loadedStates) error {
 		if st.flags&sealed == 0 && loaded.doubt {
 			st.flags |= doubtful
 		}
-		loaded.all[id] = n.loadSegment(st, there[id])
+		loaded.all[id] = n.addSegment(st, there[id] || !loaded.listed)
 		n.opts.Progress()
 	}
 	if !loaded.clean {
@@ -56,28 +40,66 @@ func (n *Node) load(loaded *loadedStates) error {
 	return nil
 }
 
+// loadFiles brings the states and the directory into agreement, and returns the segments that have a file.
+func (n *Node) loadFiles(loaded *loadedStates) (map[atoll.SegmentID]bool, error) {
+	there, unexpected, err := n.listFiles(func(id atoll.SegmentID) bool {
+		n.opts.Progress()
+		return loaded.all[id].flags&(exists|deleted) == exists
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range unexpected {
+		st, err := n.adoptOrRemove(id, loaded.all[id])
+		if err != nil {
+			return nil, err
+		}
+		if st.flags&exists != 0 {
+			loaded.all[id] = st
+		}
+		n.opts.Progress()
+	}
+	loaded.listed = true
+	loaded.forgetOld(n.fs)
+	return there, nil
+}
+
 // adoptOrRemove gives a state to a file that has none (S3), or removes it if it has a tombstone (S4).
-func (n *Node) adoptOrRemove(id atoll.SegmentID, loaded *loadedStates) error {
+func (n *Node) adoptOrRemove(id atoll.SegmentID, st state) (state, error) {
 	var size int64
 	f, err := n.fs.Open(segmentPath(id))
 	if err == nil {
 		size, err = f.Size()
 		_ = f.Close() // Nothing was written.
 	}
-	st := loaded.all[id]
 	switch {
+	case errors.Is(err, atoll.ErrNotExist):
+		return st, nil
 	case errors.Is(err, atoll.ErrInvalid):
 		n.log.Warn("unknown file ignored", "name", segmentPath(id))
-		return nil
+		return st, nil
 	case st.flags&deleted != 0:
-		return n.fs.Remove(segmentPath(id))
+		return st, n.fs.Remove(segmentPath(id))
 	case err != nil: // A smaller size could cut off data once the file opens again.
 		size = atoll.BlockNo(atoll.MaxSegmentBlocks).Bytes()
 	}
 	st.id, st.flags = id, st.flags|exists|unclean
 	st.size = atoll.BlockNo(min(max(size/atoll.BlockSize, atoll.SegmentBlocks), atoll.MaxSegmentBlocks))
-	loaded.all[id] = st
-	return nil
+	return st, nil
+}
+
+// addSegment counts a segment during Open, and loads it unless its state is enough. It returns the state.
+func (n *Node) addSegment(st state, there bool) state {
+	if st.flags&sealed == 0 || st.epoch == 0 || !there {
+		return n.loadSegment(st, there)
+	}
+	n.mu.used += st.size.Bytes()
+	n.mu.segs.count++
+	_, worth := st.shrunk()
+	if worth {
+		n.shrinking.add(st.id)
+	}
+	return st
 }
 
 // loadSegment puts a segment into the map, and reads it unless it is sealed. It returns its
@@ -87,7 +109,9 @@ func (n *Node) loadSegment(st state, there bool) state {
 	m := &s.mu
 	m.st = st
 	defer n.track(s)
+	n.mu.Lock()
 	n.mu.used += st.size.Bytes()
+	n.mu.Unlock()
 	if !there {
 		n.log.Error("segment file is missing; it will be repaired from other replicas", "seg", st.id)
 		m.missing, m.damaged = true, true
@@ -95,10 +119,9 @@ func (n *Node) loadSegment(st state, there bool) state {
 	}
 	if st.flags&sealed != 0 {
 		m.tail.next, m.unchecked = st.length, true
-		if st.epoch == 0 { // Its state was once lost, and List must tell repair the epoch.
-			_ = n.checkFooter(s) // The first use tries again.
-			m.st.epoch = m.tail.epoch
-		}
+		// Its state was once lost, and List must tell repair the epoch.
+		_ = n.checkFooter(s) // The first use tries again.
+		m.st.epoch = max(st.epoch, m.tail.epoch)
 		_, worth := s.shrunk()
 		if worth {
 			n.shrinking.add(st.id)

@@ -30,6 +30,8 @@ type Options struct {
 	Spare      int   // slots kept ready; 0 = 2
 	QueueLen   int   // appends queued at most; 0 = 4096
 	MaxHandles int   // open files kept; 0 = 512
+	MaxLoaded  int   // segments of which more than the state is kept in memory; 0 = 16384
+	MaxListed  int   // segments up to which Open waits for the directory (S10); 0 = 32768
 	IndexBytes int   // memory for the indexes of sealed segments; 0 = 16 MiB
 	// Indexes, if set, takes the place of IndexBytes: a share that the nodes of a process divide.
 	Indexes *budget.Share
@@ -143,6 +145,7 @@ func Open(opts Options) (*Node, error) {
 	n.queue.wake, n.turn = n.opts.Committer.join(n)
 	n.wg.Go(n.slots.loop)
 	n.wg.Go(n.shrinkLoop)
+	n.wg.Go(n.listLoop)
 	return n, nil
 }
 
@@ -155,6 +158,8 @@ func (o *Options) setDefaults() {
 	def(&o.Spare, 2)
 	def(&o.QueueLen, 4096)
 	def(&o.MaxHandles, 512)
+	def(&o.MaxLoaded, 16384)
+	def(&o.MaxListed, 32768)
 	def(&o.IndexBytes, 16<<20)
 	if o.Indexes == nil {
 		o.Indexes = budget.NewCacheShare(budget.SegmentIndexes, int64(o.IndexBytes))
@@ -216,7 +221,7 @@ func (n *Node) open() (err error) {
 	if err != nil {
 		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)
 	}
-	n.log.Info("disk opened", "disk", n.id.Disk, "segments", n.mu.segs.all.Len(), "clean", loaded.clean, "doubt", loaded.doubt)
+	n.log.Info("disk opened", "disk", n.id.Disk, "segments", n.mu.segs.count, "clean", loaded.clean, "doubt", loaded.doubt)
 	return nil
 }
 
@@ -383,6 +388,10 @@ func (n *Node) control(ctx context.Context, id atoll.SegmentID) error {
 		n.calls.end()
 		return err
 	}
+	if err := n.findFile(id); err != nil {
+		n.done(id)
+		return err
+	}
 	return nil
 }
 
@@ -424,17 +433,6 @@ func (c *calls) wait() {
 	for c.running.Load() > 0 {
 		<-c.idle
 	}
-}
-
-// lookup returns the segment id.
-func (n *Node) lookup(id atoll.SegmentID) (*seg, error) {
-	n.mu.Lock()
-	s := n.mu.segs.get(id)
-	n.mu.Unlock()
-	if s == nil {
-		return nil, fmt.Errorf("segment %v on node %v: %w", id, n.id.Node, atoll.ErrNotExist)
-	}
-	return s, nil
 }
 
 // refuseWrites says why the node takes no writes, nil if it does.

@@ -38,10 +38,11 @@ func (n *Node) ReadSums(ctx context.Context, id atoll.SegmentID, block atoll.Blo
 		return fmt.Errorf("read segment %v: %w", id, err)
 	}
 	defer n.calls.end()
-	s, err := n.lookup(id)
+	s, err := n.acquire(id)
 	if err != nil {
 		return fmt.Errorf("read: %w", err)
 	}
+	defer s.release()
 	if err := n.readBlocks(s, block, dst, sums); err != nil {
 		return err
 	}
@@ -287,7 +288,12 @@ func (n *Node) Fetch(ctx context.Context, id atoll.SegmentID, at atoll.BlockNo, 
 		return nil, fmt.Errorf("fetch segment %v: %w", id, err)
 	}
 	defer n.calls.end()
-	s, x, i, err := n.batchAt(id, at)
+	s, err := n.acquire(id)
+	if err != nil {
+		return nil, fmt.Errorf("fetch: %w", err)
+	}
+	defer s.release()
+	x, i, err := n.batchAt(s, at)
 	if err != nil {
 		return nil, fmt.Errorf("fetch: %w", err)
 	}
@@ -321,13 +327,11 @@ func (x index) end(i int) atoll.BlockNo {
 
 // batchAt finds the batch that begins at block at; at the end of the segment i
 // is the number of batches.
-func (n *Node) batchAt(id atoll.SegmentID, at atoll.BlockNo) (s *seg, x index, i int, err error) {
-	if s, err = n.lookup(id); err != nil {
-		return nil, x, 0, err
-	}
+func (n *Node) batchAt(s *seg, at atoll.BlockNo) (x index, i int, err error) {
 	if x, err = n.index(s); err != nil {
-		return nil, x, 0, err
+		return x, 0, err
 	}
+	id := s.id
 	i, ok := slices.BinarySearch(x.batches, at)
 	switch {
 	case int(at) > len(x.crcs):
@@ -337,7 +341,7 @@ func (n *Node) batchAt(id atoll.SegmentID, at atoll.BlockNo) (s *seg, x index, i
 	case !ok && int(at) < len(x.crcs):
 		err = fmt.Errorf("segment %v: no batch begins at block %d: %w", id, at, atoll.ErrInvalid)
 	}
-	return s, x, i, err
+	return x, i, err
 }
 
 // indexSpan is how many blocks Index reads at once, and indexSparse how many
@@ -354,7 +358,12 @@ func (n *Node) Index(ctx context.Context, id atoll.SegmentID, at atoll.BlockNo, 
 		return nil, fmt.Errorf("index of segment %v: %w", id, err)
 	}
 	defer n.calls.end()
-	s, x, i, err := n.batchAt(id, at)
+	s, err := n.acquire(id)
+	if err != nil {
+		return nil, fmt.Errorf("index: %w", err)
+	}
+	defer s.release()
+	x, i, err := n.batchAt(s, at)
 	if err != nil {
 		return nil, fmt.Errorf("index: %w", err)
 	}
@@ -390,16 +399,7 @@ func (n *Node) List(ctx context.Context, after atoll.SegmentID, max int) ([]wire
 		return nil, fmt.Errorf("list segments: %w", err)
 	}
 	defer n.calls.end()
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	var out []wire.SegmentInfo
-	for _, s := range n.mu.segs.after(after) {
-		if len(out) >= max {
-			break
-		}
-		out = append(out, s.info())
-	}
-	return out, nil
+	return n.page(after, max), nil
 }
 
 func (s *seg) info() wire.SegmentInfo {

@@ -19,10 +19,11 @@ func (n *Node) Verify(ctx context.Context, id atoll.SegmentID) (wire.VerifyResul
 		return res, fmt.Errorf("verify segment %v: %w", id, err)
 	}
 	defer n.calls.end()
-	s, err := n.lookup(id)
+	s, err := n.acquire(id)
 	if err != nil {
 		return res, fmt.Errorf("verify: %w", err)
 	}
+	defer s.release()
 	start := s.resumeVerify(ctx)
 	if start == 0 {
 		n.indexes.forget(id) // so that the footer is read and verified too

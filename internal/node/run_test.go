@@ -384,14 +384,14 @@ func TestStatesGolden(t *testing.T) {
 	if !bytes.Equal(old, p) {
 		t.Error("the format changed")
 	}
-	got, err := parseStates(old)
+	got, err := parseStates(bytes.NewReader(old))
 	must(t, err)
 	if !got.clean || got.doubt || got.gen != 5 || got.all[testSeg(1)] != list[0] || got.all[testSeg(2)] != list[1] {
 		t.Errorf("states %+v", got)
 	}
 	// The first block damaged, the second durable: doubt.
 	old[90] ^= 1
-	if got, err = parseStates(old); err != nil || !got.doubt || got.clean {
+	if got, err = parseStates(bytes.NewReader(old)); err != nil || !got.doubt || got.clean {
 		t.Errorf("damaged states %+v, %v", got, err)
 	}
 }
@@ -402,7 +402,7 @@ func FuzzStates(f *testing.F) {
 	(&stateBlock{gen: 5, number: 1}).encode(p[atoll.BlockSize:], nil)
 	f.Add(p)
 	f.Fuzz(func(t *testing.T, p []byte) {
-		got, err := parseStates(p)
+		got, err := parseStates(bytes.NewReader(p))
 		if err == nil && got.doubt && got.clean && got.gen == 0 && len(got.all) > len(p)/stateSize {
 			t.Error("more states than bytes")
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/segment"
@@ -14,7 +15,8 @@ import (
 type seg struct {
 	id atoll.SegmentID
 
-	evicted bool // evicted is set and read during the id's turn.
+	evicted bool         // evicted is set and read during the id's turn.
+	users   atomic.Int32 // users counts the calls that have acquired it.
 
 	mu struct {
 		sync.Mutex // guards the fields below
@@ -29,7 +31,7 @@ type seg struct {
 		unchecked  bool  // its footer has not been read since Open (S8)
 		unreadable bool  // the last attempt at that failed
 		err        error // sticky: no more writes in this process (S6)
-		gone       bool  // deleted
+		gone       bool  // deleted or unloaded
 
 		verified *verifyProgress
 
@@ -127,6 +129,13 @@ func (t *turns) take(ctx context.Context, id atoll.SegmentID) error {
 		t.leave(id, u)
 		return fmt.Errorf("wait for segment %v: %w", id, atoll.ErrTimeout)
 	}
+}
+
+// taken reports whether a call has the turn of id, or waits for it.
+func (t *turns) taken(id atoll.SegmentID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.mu.m[id] != nil
 }
 
 // give ends a turn.

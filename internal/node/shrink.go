@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"time"
 
@@ -51,12 +52,16 @@ func (s *seg) shrunk() (size atoll.BlockNo, worth bool) {
 	if m.st.flags&sealed == 0 || m.missing || m.gone || m.footerBad || m.err != nil {
 		return 0, false
 	}
-	// As many batches as there can be, so that a footer made anew has room.
-	size = m.st.length + segment.FooterBlocks(int(m.st.length), int(m.st.length))
-	return size, size < m.st.size-m.st.size/4 || size+slack < m.st.size && !slotSize(m.st.size)
+	return m.st.shrunk()
 }
 
-// shrinkLoop cuts segments every now and then, and at once when space is short.
+func (s *state) shrunk() (size atoll.BlockNo, worth bool) {
+	// As many batches as there can be, so that a footer made anew has room.
+	size = s.length + segment.FooterBlocks(int(s.length), int(s.length))
+	return size, size < s.size-s.size/4 || size+slack < s.size && !slotSize(s.size)
+}
+
+// shrinkLoop cuts segments every now and then, and at once when space is short. It also unloads segments.
 func (n *Node) shrinkLoop() {
 	tick := time.NewTicker(trimPause)
 	defer tick.Stop()
@@ -66,6 +71,9 @@ func (n *Node) shrinkLoop() {
 			return
 		case <-tick.C:
 		case <-n.shrinking.wake:
+		}
+		for n.unloadSome() {
+			runtime.Gosched() // Reads and appends wait for the lock.
 		}
 		n.shrinkAll()
 	}

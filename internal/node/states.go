@@ -4,8 +4,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
+	"io"
 	"sync"
+	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
@@ -43,6 +44,10 @@ import (
 // at another place. If a later one of the same generation says that it was
 // durable, the file is damaged: fences may be lost, so the node doubts all that
 // it does not find sealed.
+//
+// A new file has the absent segments last, the oldest first, and leaves out
+// those that the node has forgotten. Flag 128 marks a fence that came before
+// its segment's creation and is never forgotten; earlier releases ignore it.
 const (
 	statesMagic   = 0x54535441 // "ATST"
 	statesVersion = 1
@@ -58,13 +63,14 @@ const (
 type stateFlags uint16
 
 const (
-	exists     stateFlags = 1 << iota // there is a file
-	deleted                           // it was deleted: the file goes at open
-	sealed                            // length is fixed
-	unclean                           // the node stopped uncleanly since it was made
-	prewritten                        // its file came from a slot
-	punched                           // blocks were discarded
-	doubtful                          // its fence may have been lost
+	exists      stateFlags = 1 << iota // there is a file
+	deleted                            // it was deleted: the file goes at open
+	sealed                             // length is fixed
+	unclean                            // the node stopped uncleanly since it was made
+	prewritten                         // its file came from a slot
+	punched                            // blocks were discarded
+	doubtful                           // its fence may have been lost
+	fencedFirst                        // it was fenced before any creation (S9)
 )
 
 // state is what must outlive a crash of one segment id.
@@ -149,41 +155,68 @@ type loadedStates struct {
 	doubt bool // entries may be missing
 
 	shrunk []atoll.SegmentID // These segments got smaller since the last rewrite, in this order.
+	absent []atoll.SegmentID // These segments had entries without a file, in this order.
+	listed bool              // The states have been compared with the directory.
 }
 
-// parseStates reads the whole file p.
-func parseStates(p []byte) (loadedStates, error) {
+// parseStates reads the whole file.
+func parseStates(r io.ReaderAt) (loadedStates, error) {
 	out := loadedStates{all: make(map[atoll.SegmentID]state)}
-	i := 0
-	for ; len(p) >= (i+1)*atoll.BlockSize; i++ {
-		b, entries, err := parseStateBlock(p[i*atoll.BlockSize:])
-		if errors.Is(err, atoll.ErrVersion) {
-			return out, err
-		}
-		if err != nil || b.number != uint64(i) || i > 0 && b.gen != out.gen {
-			break
-		}
-		out.gen, out.clean = b.gen, b.flags&blockClean != 0
-		out.doubt = out.doubt || b.flags&blockDoubt != 0
-		for ; len(entries) > 0; entries = entries[stateSize:] {
-			st := decodeState(entries)
-			if st.flags&sealed != 0 && st.size < out.all[st.id].size {
-				out.shrunk = append(out.shrunk, st.id)
-			}
-			out.all[st.id] = st
-		}
-	}
-	if i == 0 {
-		out.doubt = true
-	}
-	for j := i; len(p) >= (j+1)*atoll.BlockSize; j++ {
-		b, _, err := parseStateBlock(p[j*atoll.BlockSize:])
-		if err == nil && b.number == uint64(j) && b.gen == out.gen {
+	valid := 0 // So many blocks at the start are valid.
+	err := eachBlock(r, func(i int, p []byte) error {
+		b, entries, err := parseStateBlock(p)
+		inPlace := err == nil && b.number == uint64(i) && (i == 0 || b.gen == out.gen)
+		switch {
+		case i == valid && errors.Is(err, atoll.ErrVersion):
+			return err
+		case i == valid && inPlace:
+			out.add(b, entries)
+			valid++
+		case inPlace:
 			out.clean = false
-			out.doubt = out.doubt || int(b.synced) > i
+			out.doubt = out.doubt || int(b.synced) > valid
+		}
+		return nil
+	})
+	out.doubt = out.doubt || valid == 0
+	return out, err
+}
+
+// add applies a valid block.
+func (s *loadedStates) add(b stateBlock, entries []byte) {
+	s.gen, s.clean = b.gen, b.flags&blockClean != 0
+	s.doubt = s.doubt || b.flags&blockDoubt != 0
+	for ; len(entries) > 0; entries = entries[stateSize:] {
+		st := decodeState(entries)
+		if st.flags&sealed != 0 && st.size < s.all[st.id].size {
+			s.shrunk = append(s.shrunk, st.id)
+		}
+		if st.flags&exists == 0 {
+			s.absent = append(s.absent, st.id)
+		}
+		s.all[st.id] = st
+	}
+}
+
+// eachBlock calls fn with each whole block of a file, until it fails.
+func eachBlock(r io.ReaderAt, fn func(i int, p []byte) error) error {
+	const step = 256
+	buf := host.Alloc(step * atoll.BlockSize)
+	defer buf.Release()
+	for first := 0; ; first += step {
+		n, err := r.ReadAt(buf.Bytes(), int64(first)*atoll.BlockSize)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return err
+		}
+		for i := range n / atoll.BlockSize {
+			if err := fn(first+i, buf.Bytes()[i*atoll.BlockSize:][:atoll.BlockSize]); err != nil {
+				return err
+			}
+		}
+		if n < len(buf.Bytes()) {
+			return nil
 		}
 	}
-	return out, nil
 }
 
 // statesFile and statesNew are the log and its replacement while being written.
@@ -199,9 +232,11 @@ type stateLog struct {
 	fs   host.FS
 	turn chan struct{} // held by the one who writes the file
 
+	listed atomic.Bool // The states have been compared with the directory (S10).
+
 	mu struct {
 		sync.Mutex
-		all     map[atoll.SegmentID]state
+		all     stateTable
 		pending []state
 		queued  uint64 // states ever queued
 	}
@@ -221,7 +256,8 @@ type stateLog struct {
 // clean stop is gone from the disk (S5).
 func newStateLog(fs host.FS, loaded loadedStates) (*stateLog, error) {
 	l := &stateLog{fs: fs, turn: make(chan struct{}, 1), gen: loaded.gen, doubt: loaded.doubt}
-	l.mu.all = loaded.all
+	l.mu.all = newStateTable(loaded)
+	l.listed.Store(loaded.listed)
 	if err := l.compact(); err != nil {
 		if l.file != nil {
 			err = errors.Join(err, l.file.Close())
@@ -238,15 +274,15 @@ func statesBytes(n int) int64 { return int64(2*(n/statesPer+1)+statesTail) * ato
 func (l *stateLog) bytes() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return statesBytes(len(l.mu.all))
+	return statesBytes(l.mu.all.len())
 }
 
 // get returns the state of id and whether there is one.
 func (l *stateLog) get(id atoll.SegmentID) (state, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	st, ok := l.mu.all[id]
-	return st, ok
+	e, ok := l.mu.all.get(id)
+	return e.state(id), ok
 }
 
 // put records st. With durable set it is on stable storage on return, and so is
@@ -254,7 +290,7 @@ func (l *stateLog) get(id atoll.SegmentID) (state, bool) {
 // Many callers share one write.
 func (l *stateLog) put(st state, durable bool) error {
 	l.mu.Lock()
-	l.mu.all[st.id] = st
+	l.mu.all.put(st)
 	l.mu.pending = append(l.mu.pending, st)
 	l.mu.queued++
 	mine := l.mu.queued
@@ -335,20 +371,18 @@ func (l *stateLog) encode(p []byte, list []state, flags uint8) {
 // compact replaces the file by a new one with the last state of each id, and
 // room for more that is already written. The caller holds the turn.
 func (l *stateLog) compact() error {
+	l.forgetOld()
 	l.mu.Lock()
-	list := make([]state, 0, len(l.mu.all))
-	for _, st := range l.mu.all {
-		list = append(list, st)
-	}
+	all := l.mu.all.clone()
 	upto, pending := l.mu.queued, l.mu.pending
 	l.mu.pending = nil
 	l.mu.Unlock()
-	slices.SortFunc(list, func(a, b state) int { return compareIDs(a.id, b.id) })
+	list := all.list()
 	gen, next, synced, limit, file := l.gen, l.next, l.synced, l.limit, l.file
 	l.gen++
 	err := l.replace(list)
 	if err == nil {
-		_ = l.growSpare() // The next rewrite tries again.
+		_ = l.resizeSpare() // The next rewrite tries again.
 	} else if errors.Is(err, atoll.ErrNoSpace) && l.file == file {
 		err = l.swapWithSpare(list)
 	}
@@ -437,12 +471,13 @@ func (l *stateLog) close(clean bool) error {
 
 // readStates loads the states file; a missing one is reported as doubt.
 func readStates(fs host.FS) (loadedStates, error) {
-	p, err := readFile(fs, statesFile)
+	f, err := fs.Open(statesFile)
 	if errors.Is(err, atoll.ErrNotExist) {
 		return loadedStates{all: make(map[atoll.SegmentID]state), doubt: true}, nil
 	}
 	if err != nil {
 		return loadedStates{}, err
 	}
-	return parseStates(p)
+	defer f.Close()
+	return parseStates(f)
 }

@@ -17,8 +17,8 @@ const (
 	statesOld   = "states.old" // The states file has this name during a swap.
 )
 
-// growSpare makes the spare as long as the states file.
-func (l *stateLog) growSpare() error {
+// resizeSpare makes the spare as long as the states file, unless it is up to twice as long.
+func (l *stateLog) resizeSpare() error {
 	f, err := l.fs.Open(statesSpare)
 	if errors.Is(err, atoll.ErrNotExist) {
 		f, err = l.fs.Create(statesSpare)
@@ -27,8 +27,11 @@ func (l *stateLog) growSpare() error {
 		return err
 	}
 	size, err := f.Size()
-	if want := int64(l.limit) * atoll.BlockSize; err == nil && size < want {
+	want := int64(l.limit) * atoll.BlockSize
+	if err == nil && size < want {
 		err = errors.Join(writeZeros(f, size, want, nil), l.fs.SyncDir("."))
+	} else if err == nil && size > 2*want {
+		err = f.Truncate(want)
 	}
 	return errors.Join(err, f.Close())
 }

@@ -75,7 +75,9 @@ type Node interface {
 	Discard(ctx context.Context, seg atoll.SegmentID, runs []Run) error
 
 	// Delete removes a segment and leaves a fence at epoch, so that a late
-	// append or create cannot bring it back. Absent is no error.
+	// append or create cannot bring it back. Absent is no error. Thousands of
+	// deletions later the node forgets the segment and its fence, unless Fence
+	// came before its creation.
 	Delete(ctx context.Context, seg atoll.SegmentID, epoch atoll.Epoch) error
 
 	// List returns up to max segments in ascending order after the given id.

@@ -480,10 +480,12 @@ func (d *Disk) List(dir string) ([]host.DirEntry, error) {
 }
 
 // Names calls fn with each name in a directory.
-func (d *Disk) Names(dir string, fn func(name string)) error {
+func (d *Disk) Names(dir string, fn func(name string) error) error {
 	entries, err := d.List(dir)
 	for _, e := range entries {
-		fn(e.Name)
+		if err := fn(e.Name); err != nil {
+			return err
+		}
 	}
 	return err
 }

@@ -194,9 +194,10 @@ func testDirectories(t *testing.T, fs host.FS) {
 		t.Errorf("entries %v", entries)
 	}
 	var names []string
-	add := func(name string) { names = append(names, name) }
+	add := func(name string) error { names = append(names, name); return nil }
 	want(t, fs.Names("none", add), atoll.ErrNotExist)
 	fatal(t, fs.Names("d", add))
+	want(t, fs.Names("d", func(string) error { return atoll.ErrClosed }), atoll.ErrClosed)
 	slices.Sort(names)
 	if !slices.Equal(names, []string{"a", "b", "c", "e"}) {
 		t.Errorf("names %v", names)
