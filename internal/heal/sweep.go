@@ -37,15 +37,16 @@ func (h *Healer) sweep(ctx context.Context) {
 // sweepNode evicts the strays of one node whose grace has passed. It
 // returns since when the others are known.
 func (h *Healer) sweepNode(ctx context.Context, id atoll.NodeID, node Node, last swept) swept {
-	now := stampOf(h.opts.Catalog.State(), node)
+	st := h.opts.Catalog.State()
+	now := stampOf(st, node)
 	if now == last.stamp && len(last.strays) == 0 {
 		return last
 	}
-	list, err := h.opts.Nodes.ListNode(ctx, id, nil)
+	list, err := h.opts.Nodes.ListNodeFunc(ctx, id, func(c wire.SegmentInfo) bool { return isStray(st, id, c.Seg) || isEmpty(c) })
 	if err != nil {
 		return last
 	}
-	st := h.opts.Catalog.State()
+	st = h.opts.Catalog.State()
 	next := map[atoll.SegmentID]time.Time{}
 	ripe := map[atoll.CopysetID][]wire.SegmentInfo{}
 	heads := lookup{}

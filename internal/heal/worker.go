@@ -68,7 +68,13 @@ func (w *worker) run(ctx context.Context) {
 			return
 		}
 		w.note(func(p *catalog.Healing) { p.Sets = len(sets) })
-		if w.pass(ctx, st, w.ripe(sets)) {
+		ripe := w.ripe(sets)
+		if w.pass(ctx, st, ripe) {
+			continue
+		}
+		pause := listingPause(st, ripe)
+		if pause > again {
+			_ = retry.Sleep(ctx, pause) // The loop ends with the context.
 			continue
 		}
 		t := time.NewTimer(again)
@@ -80,6 +86,20 @@ func (w *worker) run(ctx context.Context) {
 		}
 		t.Stop()
 	}
+}
+
+// listedPerSecond is how many segments of one node a worker lists each second while it makes no progress.
+const listedPerSecond = 30_000
+
+// listingPause returns the time until the members of some sets may be listed again.
+func listingPause(st *catalog.State, sets []catalog.Copyset) time.Duration {
+	segments := 0
+	for _, set := range sets {
+		for _, id := range set.Nodes {
+			segments = max(segments, st.Nodes[id].Report.Segments)
+		}
+	}
+	return time.Duration(segments) * time.Second / listedPerSecond
 }
 
 // ripe returns the first sets whose moves have been known for long enough (H6). Those that

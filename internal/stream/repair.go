@@ -217,6 +217,11 @@ func (n *Nodes) replicateShard(ctx context.Context, seg atoll.SegmentID, shape s
 // ListNode returns the copies that a node holds of segments of the given
 // copysets; any error means that the list is not whole.
 func (n *Nodes) ListNode(ctx context.Context, id atoll.NodeID, sets map[atoll.CopysetID]bool) ([]wire.SegmentInfo, error) {
+	return n.ListNodeFunc(ctx, id, func(s wire.SegmentInfo) bool { return sets == nil || sets[s.Seg.Copyset] })
+}
+
+// ListNodeFunc is ListNode for the replicas that keep selects. The others take no memory.
+func (n *Nodes) ListNodeFunc(ctx context.Context, id atoll.NodeID, keep func(wire.SegmentInfo) bool) ([]wire.SegmentInfo, error) {
 	node, err := n.Node(id)
 	if err != nil {
 		return nil, fmt.Errorf("list segments of node %v: %w", id, err)
@@ -230,7 +235,7 @@ func (n *Nodes) ListNode(ctx context.Context, id atoll.NodeID, sets map[atoll.Co
 			return list, fmt.Errorf("list segments of node %v: %w", id, err)
 		}
 		for _, s := range page {
-			if sets == nil || sets[s.Seg.Copyset] {
+			if keep(s) {
 				list = append(list, s)
 			}
 			after = s.Seg
@@ -494,7 +499,8 @@ func (n *Nodes) listNode(ctx context.Context, id atoll.NodeID, medium atoll.Medi
 	var list []Copy
 	after := atoll.SegmentID{Medium: medium}
 	for {
-		page, err := node.List(ctx, after, 1000)
+		// Pages start small, because the last one is filled up with other media's segments.
+		page, err := node.List(ctx, after, min(32+4*len(list), 1000))
 		if err != nil {
 			return list, err
 		}
