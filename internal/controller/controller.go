@@ -190,9 +190,10 @@ func (c *Controller) place(ctx context.Context, st *catalog.State) (more bool, e
 // deleting finishes the deletion of media.
 func (c *Controller) deleting(ctx context.Context) {
 	waiting := make(map[atoll.MediumID]bool) // what was complained of
+	plans := deletionPlans{}
 	for {
 		pass, done := context.WithTimeout(ctx, passTimeout)
-		removed, err := c.deleteAll(pass, waiting)
+		removed, err := c.deleteAll(pass, waiting, plans)
 		done()
 		if err != nil && ctx.Err() == nil {
 			c.log.WarnContext(ctx, "media to delete not listed", "err", err)
@@ -207,8 +208,8 @@ func (c *Controller) deleting(ctx context.Context) {
 }
 
 // deleteAll goes through all media that are to be deleted once, and returns how
-// many it removed.
-func (c *Controller) deleteAll(ctx context.Context, waiting map[atoll.MediumID]bool) (removed int, err error) {
+// many it removed, wholly or in part.
+func (c *Controller) deleteAll(ctx context.Context, waiting map[atoll.MediumID]bool, plans deletionPlans) (removed int, err error) {
 	after := atoll.MediumID(0)
 	for {
 		media, err := c.cat.Deleting(ctx, after, 100)
@@ -217,9 +218,9 @@ func (c *Controller) deleteAll(ctx context.Context, waiting map[atoll.MediumID]b
 		}
 		for _, m := range media {
 			after = m.ID
-			switch err := c.advance(ctx, m); {
+			switch err := c.advance(ctx, m, plans); {
 			case errors.Is(err, errPinned):
-			case err == nil:
+			case err == nil, errors.Is(err, errUnfinished):
 				delete(waiting, m.ID)
 				removed++
 			case ctx.Err() != nil:
@@ -239,7 +240,7 @@ func (c *Controller) deleteAll(ctx context.Context, waiting map[atoll.MediumID]b
 var errPinned = errors.New("versions of it are in use")
 
 // advance takes a medium that is to be deleted as far as it goes (D3).
-func (c *Controller) advance(ctx context.Context, m catalog.Medium) error {
+func (c *Controller) advance(ctx context.Context, m catalog.Medium, plans deletionPlans) error {
 	if m.State == catalog.MediumDetached {
 		m.State = catalog.MediumDeleting
 		var err error
@@ -251,54 +252,26 @@ func (c *Controller) advance(ctx context.Context, m catalog.Medium) error {
 		}
 		c.log.InfoContext(ctx, "medium no longer in use", "medium", m.ID, "name", m.Name)
 	}
-	return c.deleteMedium(ctx, m)
+	return c.deleteMedium(ctx, m, plans)
 }
 
 // deleteMedium finishes one deletion by the rules D1 and D2.
-func (c *Controller) deleteMedium(ctx context.Context, m catalog.Medium) error {
+func (c *Controller) deleteMedium(ctx context.Context, m catalog.Medium, plans deletionPlans) error {
 	atoll.Assert(m.State == catalog.MediumDeleting, "delete medium %v in state %q", m.ID, m.State)
-	copies, unlisted := c.nodes.List(ctx, m.ID)
-	if unlisted != nil {
-		if unlisted = fmt.Errorf("wait for every node to report its segments: %w", unlisted); len(copies) == 0 {
-			return unlisted
-		}
-	}
-	head, err := c.cat.AcquireDeleting(ctx, m.ID, c.session)
+	plan, err := c.resumeDeletion(ctx, m.ID, plans)
 	if err != nil {
 		return err
 	}
-	segs, err := segments(m.ID, head, copies)
-	if err != nil {
+	if err := c.deletePlanned(ctx, m, plan); err != nil {
+		if errors.Is(err, errUnfinished) || ctx.Err() != nil {
+			plans[m.ID] = plan
+		} else {
+			c.freeReplicas(ctx, plan.remaining(), plan.epoch)
+		}
 		return err
 	}
-	if unlisted != nil {
-		c.freeReplicas(ctx, copies, head.Epoch)
-		return unlisted
-	}
-	replicas := make(map[atoll.SegmentID][]stream.Copy, len(segs))
-	for _, cp := range copies {
-		replicas[cp.Seg] = append(replicas[cp.Seg], cp)
-	}
-	for _, seg := range segs {
-		if !c.session.Valid() {
-			return fmt.Errorf("delete segment %v: %w", seg, atoll.ErrFenced)
-		}
-		if err := c.deleteSegment(ctx, seg, head.Epoch); err != nil {
-			c.freeReplicas(ctx, copies, head.Epoch)
-			return fmt.Errorf("delete segment %v: %w", seg, err)
-		}
-		for _, cp := range replicas[seg] { // also those of former members
-			if !slices.Contains(c.cat.State().CopysetOf(seg).Nodes, cp.Node) {
-				if err := c.nodes.DeleteCopy(ctx, cp.Node, seg, head.Epoch); err != nil {
-					c.freeReplicas(ctx, copies, head.Epoch)
-					return fmt.Errorf("delete segment %v on node %v: %w", seg, cp.Node, err)
-				}
-			}
-		}
-		c.metrics.deleted()
-		c.log.InfoContext(ctx, "segment deleted", "seg", seg, "epoch", head.Epoch, "name", m.Name)
-	}
-	if copies, err = c.nodes.List(ctx, m.ID); err != nil {
+	copies, err := c.nodes.List(ctx, m.ID)
+	if err != nil {
 		return fmt.Errorf("wait for every node to confirm the deletion: %w", err)
 	}
 	if len(copies) > 0 {
@@ -307,7 +280,7 @@ func (c *Controller) deleteMedium(ctx context.Context, m catalog.Medium) error {
 	if err := c.cat.RemoveMedium(ctx, m.ID); err != nil {
 		return err
 	}
-	c.log.InfoContext(ctx, "medium deleted", "medium", m.ID, "name", m.Name, "epoch", head.Epoch, "segments", len(segs))
+	c.log.InfoContext(ctx, "medium deleted", "medium", m.ID, "name", m.Name, "epoch", plan.epoch, "segments", len(plan.segs))
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -9,26 +10,38 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/stream"
 	"github.com/atollstore/atoll/internal/tiertest"
 	"github.com/atollstore/atoll/internal/wire"
 )
 
-// largeNodes hold many segments on nodes 1 to 3, and on the former member 4, until the first is deleted.
-type largeNodes struct{ segments, deleted, strays int }
+// deleteTime is how long largeNodes take to delete a segment.
+const deleteTime = 50 * time.Millisecond
+
+// largeNodes hold many segments of the first medium that is listed, on nodes 1 to 3 and on the former member 4.
+type largeNodes struct {
+	medium                            atoll.MediumID
+	segments, deleted, strays, listed int
+}
 
 func (l *largeNodes) List(_ context.Context, id atoll.MediumID) (out []stream.Copy, _ error) {
-	for node := atoll.NodeID(1); node <= 4 && l.deleted == 0; node++ {
-		for i := range atoll.Ordinal(l.segments) {
-			out = append(out, stream.Copy{Node: node, SegmentInfo: wire.SegmentInfo{Seg: atoll.SegmentID{Medium: id, Ordinal: i + 1, Copyset: 1}}})
+	l.medium = cmp.Or(l.medium, id)
+	for node := atoll.NodeID(1); node <= 4 && id == l.medium; node++ {
+		for i := l.deleted; i < l.segments; i++ {
+			out = append(out, stream.Copy{Node: node, SegmentInfo: wire.SegmentInfo{Seg: atoll.SegmentID{Medium: id, Ordinal: atoll.Ordinal(i + 1), Copyset: 1}}})
 		}
 	}
+	l.listed += len(out)
 	return out, nil
 }
 
-func (l *largeNodes) Delete(context.Context, atoll.SegmentID, atoll.Epoch) ([]atoll.NodeID, error) {
-	l.deleted++
-	return nil, nil
+func (l *largeNodes) Delete(ctx context.Context, seg atoll.SegmentID, _ atoll.Epoch) ([]atoll.NodeID, error) {
+	err := retry.Sleep(ctx, deleteTime)
+	if err == nil && seg.Medium == l.medium {
+		l.deleted++
+	}
+	return nil, err
 }
 
 func (l *largeNodes) DeleteCopy(context.Context, atoll.NodeID, atoll.SegmentID, atoll.Epoch) error {
@@ -36,7 +49,8 @@ func (l *largeNodes) DeleteCopy(context.Context, atoll.NodeID, atoll.SegmentID, 
 	return nil
 }
 
-func TestDeleteLargeMedium(t *testing.T) {
+// A deletion lists each replica once however long it takes, and lets other deletions pass.
+func TestGrowthDeleteMedium(t *testing.T) {
 	sizes := []int{300, 3000}
 	if tiertest.FullSize() {
 		sizes = []int{16_000, 160_000}
@@ -51,12 +65,20 @@ func TestDeleteLargeMedium(t *testing.T) {
 					r.ctl[i].Close()
 					r.ctl[i] = Open(Options{Catalog: r.cat[i], Session: r.ses[i], Nodes: nodes, Log: slog.New(slog.DiscardHandler)})
 				}
-				m := r.deleting("large")
-				time.Sleep(10 * time.Second)
-				synctest.Wait()
-				if !r.gone(m) || nodes.deleted != size || nodes.strays != size {
-					t.Errorf("gone: %v, calls: %+v", r.gone(m), nodes)
+				large := r.deleting("large")
+				time.Sleep(5 * time.Second)
+				small := r.deleting("small")
+				time.Sleep(30 * time.Second)
+				if !r.gone(small) {
+					t.Error("a small medium waits for the large one")
 				}
+				time.Sleep(time.Duration(size) * deleteTime)
+				synctest.Wait()
+				if !r.gone(large) || nodes.deleted != size || nodes.strays != size || nodes.listed != 4*size {
+					t.Errorf("gone: %v, calls: %+v", r.gone(large), nodes)
+				}
+				work := float64(nodes.deleted+nodes.strays+nodes.listed) / float64(size)
+				tiertest.Figure(t, fmt.Sprintf("delete a medium of %d segments", size), fmt.Sprintf("%.1f steps each", work), "linear")
 			})
 		})
 	}
