@@ -49,6 +49,7 @@ type DB struct {
 	// ignorant asks the sweeper to learn which records there are.
 	ignorant bool
 	census   census
+	pending  pendingIndexes
 
 	bulkLoads int // that have finished
 

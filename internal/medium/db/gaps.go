@@ -12,7 +12,10 @@ import (
 
 // gap is a range [from, to) of storage keys in which the index has no record. Changes that are not
 // applied yet do not count, so taking them back needs no care.
-type gap struct{ from, to []byte }
+type gap struct {
+	from, to []byte
+	worth    int // worth counts its tombstones, less those of the gaps that it was preferred to.
+}
 
 // gaps holds the gaps of each group of records (groupOf): one that a walk forwards has found, and one
 // that a walk backwards has.
@@ -22,6 +25,7 @@ const (
 	minGapSteps = 8 // A gap with fewer tombstones is not worth recording.
 	maxGaps     = 1024
 	maxGapKey   = 256
+	maxGapWorth = 1 << 20 // The limit lets a gap go whose tombstones were compacted long ago.
 )
 
 // groupOf returns the prefix that a storage key shares with the keys that are iterated with it, or nil if
@@ -30,7 +34,7 @@ func groupOf(key []byte) []byte {
 	switch {
 	case len(key) >= collectionPrefix && (key[0] == prefixElement || key[0] == prefixScore):
 		return key[:collectionPrefix]
-	case len(key) > 0 && (key[0] == prefixExpiry || key[0] == prefixGarbage || key[0] == prefixFieldsDue):
+	case len(key) > 0 && (key[0] == prefixRow || key[0] == prefixExpiry || key[0] == prefixGarbage || key[0] == prefixFieldsDue):
 		return key[:1]
 	}
 	return nil
@@ -66,7 +70,8 @@ func (all gaps) note(p *pebble.Iterator, lo, hi []byte, back bool) {
 	if all == nil || group == nil {
 		return
 	}
-	if s := p.Stats(); s.ForwardStepCount[pebble.InternalIterCall]+s.ReverseStepCount[pebble.InternalIterCall] < minGapSteps || p.Error() != nil {
+	steps := stepsOf(p)
+	if steps < minGapSteps || p.Error() != nil {
 		return
 	}
 	if p.Valid() && back {
@@ -89,7 +94,26 @@ func (all gaps) note(p *pebble.Iterator, lo, hi []byte, back bool) {
 	if back {
 		side = 1
 	}
-	two[side] = gap{bytes.Clone(lo), bytes.Clone(hi)}
+	two[side].offer(lo, hi, steps)
+}
+
+// offer extends the gap by another that touches it. Otherwise it keeps the one that saves more, so that a read in
+// the middle of a queue does not displace the gap at its end.
+func (g *gap) offer(from, to []byte, steps int) {
+	switch {
+	case g.touches(from) || g.touches(to):
+		if bytes.Compare(from, g.from) < 0 {
+			g.from = bytes.Clone(from)
+		}
+		if bytes.Compare(to, g.to) > 0 {
+			g.to = bytes.Clone(to)
+		}
+		g.worth = min(g.worth+steps, maxGapWorth)
+	case steps < g.worth:
+		g.worth -= steps
+	default:
+		*g = gap{bytes.Clone(from), bytes.Clone(to), min(steps, maxGapWorth)}
+	}
 }
 
 // forget drops the gaps of a collection.

@@ -82,6 +82,9 @@ func (g *Group) Drop() {
 // litter has the sweeper remove what lies under the group's id.
 func (g *Group) litter() { g.s.tx.litter(g.id, Stream, g.Pending+1) }
 
+// GroupCount returns how many groups there are.
+func (s *Entries) GroupCount() int64 { return s.r.row.groups() }
+
 // Groups returns all groups in the order of their names.
 func (s *Entries) Groups() (list []*Group) {
 	if s.r.row.stream.groups > 0 {
@@ -139,15 +142,12 @@ func (g *Group) Consumers() (list []*Consumer) {
 // DropConsumer removes a consumer with what it has not acknowledged.
 func (g *Group) DropConsumer(m *Consumer) {
 	var ids []StreamID
-	if m.Pending > 0 {
-		g.Deliveries(StreamID{}, MaxStreamID(), func(id StreamID, d Delivery) bool {
-			if string(d.Consumer) == string(m.Name) {
-				ids = append(ids, id)
-			}
-			return int64(len(ids)) < m.Pending
-		})
-	}
+	g.DeliveriesTo(m, StreamID{}, MaxStreamID(), func(id StreamID, _ Delivery) bool {
+		ids = append(ids, id)
+		return true
+	})
 	for _, id := range ids {
+		g.updateIndex(m.Name, id, -1)
 		g.s.tx.del(g.rec(ofEntry, id.append(nil)))
 	}
 	g.Pending -= int64(len(ids))
@@ -190,12 +190,13 @@ func (g *Group) Deliver(id StreamID, d Delivery) {
 	} else if had == string(d.Consumer) {
 		return
 	} else {
-		g.owns([]byte(had), -1)
+		g.owns([]byte(had), id, -1)
 	}
-	g.owns(d.Consumer, 1)
+	g.owns(d.Consumer, id, 1)
 }
 
-func (g *Group) owns(name []byte, by int64) {
+func (g *Group) owns(name []byte, id StreamID, by int64) {
+	g.updateIndex(name, id, by)
 	if m := g.Consumer(name); m != nil {
 		m.Pending += by
 		g.Keep(m)
@@ -208,7 +209,7 @@ func (g *Group) Ack(id StreamID) bool {
 	if r.val == nil {
 		return false
 	}
-	g.owns(g.delivery(r.val).Consumer, -1)
+	g.owns(g.delivery(r.val).Consumer, id, -1)
 	g.s.tx.del(r)
 	g.Pending--
 	g.Save()

@@ -114,6 +114,7 @@ func (tx *Tx) dirtyIn(lo, hi []byte) (found []*rec) {
 // pairs returns what has changed in [lo, hi) and is not in the index.
 func (tx *Tx) pairs(lo, hi []byte, back bool) []pair {
 	all := tx.dirtyIn(lo, hi)
+	tx.work += int64(len(all))
 	list := make([]pair, 0, len(all))
 	for _, r := range all {
 		p := pair{key: r.key, val: r.val}
@@ -189,8 +190,11 @@ func (it *iter) next() bool {
 
 func (it *iter) close() {
 	p, tx := it.p, it.tx
+	if p == nil {
+		return
+	}
+	tx.work += int64(stepsOf(p))
 	switch it.p = nil; {
-	case p == nil:
 	case tx == &tx.db.tx && tx.idle == nil && it.batches == tx.batches && p.Error() == nil:
 		tx.idle = p
 	default:

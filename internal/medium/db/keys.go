@@ -323,6 +323,7 @@ func (tx *Tx) clearAll() {
 	tx.put(tx.blind([]byte{prefixCounters}), nil) // so that there is a change; apply writes the value
 	clear(tx.db.drafts)
 	clear(tx.db.ranks)
+	tx.db.pending = pendingIndexes{}
 }
 
 // writeClear begins a batch with the ranges of clearAll.

@@ -11,6 +11,7 @@ import (
 type ranks struct {
 	from []string // the first names that blocks may have; that of the first is ""
 	n    []int64
+	sums prefixSums // of n
 }
 
 const (
@@ -35,6 +36,7 @@ func (tx *Tx) ranksOf(prefix byte, w *row) *ranks {
 		clear(tx.db.ranks)
 		tx.db.blocks = len(r.n)
 	}
+	r.sums = newPrefixSums(r.n)
 	tx.db.ranks[key] = r
 	return r
 }
@@ -62,12 +64,17 @@ func (r *ranks) block(name string) int {
 
 // moved notes that a record came or went.
 func (db *DB) moved(key string, by int64) {
+	if len(key) < collectionPrefix { // It is the format, the counters or a library.
+		return
+	}
 	if r := db.ranks[key[:9]]; r != nil {
-		r.n[r.block(key[9:])] += by
+		i := r.block(key[9:])
+		r.n[i] += by
+		r.sums.add(i, by)
 	}
 }
 
-// tidy cuts a block that has grown large.
+// tidy cuts a block that has grown large, and then drops the empty ones, which a queue leaves behind.
 func (r *ranks) tidy(tx *Tx, prefix string, i int) {
 	if r.n[i] <= 4*rankBlock {
 		return
@@ -80,6 +87,15 @@ func (r *ranks) tidy(tx *Tx, prefix string, i int) {
 	cut.add(tx, prefix, r.from[i], end)
 	r.from = append(r.from[:i:i], append(cut.from, r.from[i+1:]...)...)
 	r.n = append(r.n[:i:i], append(cut.n, r.n[i+1:]...)...)
+	kept := min(1, len(r.n))
+	for j := kept; j < len(r.n); j++ {
+		if r.n[j] > 0 {
+			r.from[kept], r.n[kept] = r.from[j], r.n[j]
+			kept++
+		}
+	}
+	r.from, r.n = r.from[:kept], r.n[:kept]
+	r.sums = newPrefixSums(r.n)
 }
 
 // before returns how many records of a collection come before a name.
@@ -88,10 +104,7 @@ func (tx *Tx) before(prefix byte, w *row, name string) int64 {
 	key := string(collection(nil, prefix, w.id))
 	r.tidy(tx, key, r.block(name))
 	i := r.block(name)
-	var n int64
-	for _, m := range r.n[:i] {
-		n += m
-	}
+	n := r.sums.before(i)
 	it := tx.walk([]byte(key+r.from[i]), []byte(key+name), false)
 	defer it.close()
 	for it.next() {
@@ -104,16 +117,9 @@ func (tx *Tx) before(prefix byte, w *row, name string) int64 {
 func (tx *Tx) nameAt(prefix byte, w *row, rank int64) []byte {
 	r := tx.ranksOf(prefix, w)
 	key := string(collection(nil, prefix, w.id))
-	i := 0
-	for ; i < len(r.n)-1 && rank >= r.n[i]; i++ {
-		rank -= r.n[i]
-	}
-	if r.n[i] > 4*rankBlock {
-		r.tidy(tx, key, i)
-		for ; i < len(r.n)-1 && rank >= r.n[i]; i++ {
-			rank -= r.n[i]
-		}
-	}
+	r.tidy(tx, key, r.sums.find(rank))
+	i := r.sums.find(rank)
+	rank -= r.sums.before(i)
 	it := tx.walk([]byte(key+r.from[i]), after([]byte(key)), false)
 	defer it.close()
 	for it.next() {

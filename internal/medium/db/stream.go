@@ -210,7 +210,7 @@ func (s *Entries) Trim(t Trim) int64 {
 	if t.Keep < 0 {
 		n = 0
 		if t.Min != (StreamID{}) {
-			s.tx.eachID(w.id, StreamID{}, t.Min.Prev(), false, func(StreamID, []byte) bool { n++; return true })
+			s.tx.eachID(w.id, StreamID{}, t.Min.Prev(), false, func(StreamID, []byte) bool { n++; return t.Node == 0 || n != t.Limit })
 		}
 	}
 	if t.Node > 0 {

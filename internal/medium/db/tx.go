@@ -42,6 +42,8 @@ type Tx struct {
 
 	trial *error // In Snapshot.Try, it gets the first read error.
 
+	work int64 // see DB.Work
+
 	firstRow firstRow
 	gaps     gaps             // nil but in turns of the database itself
 	idle     *pebble.Iterator // of the last walk in this turn, if the index has not changed since
@@ -121,6 +123,7 @@ func (tx *Tx) newRow() *row {
 
 // cached returns the rec of a storage key if it is in memory. The caller may change it.
 func (tx *Tx) cached(key []byte) *rec {
+	tx.work++
 	r := tx.recs[string(key)]
 	if r == nil {
 		return nil
@@ -413,6 +416,7 @@ func (tx *Tx) litter(id uint64, kind Kind, count int64) {
 	g := tx.blind(collection(tx.key[:0], prefixGarbage, id))
 	tx.put(g, binary.AppendVarint([]byte{byte(kind)}, count))
 	if tx.txn == nil { // a transaction does not have the turn, and does all again at its commit
+		tx.db.pending.forget(id)
 		tx.db.sweepBy(tx.now + litterFor.Milliseconds())
 	}
 }

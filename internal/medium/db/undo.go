@@ -1,6 +1,9 @@
 package db
 
-import "slices"
+import (
+	"encoding/binary"
+	"slices"
+)
 
 // A unit is a group of changes that is atomic in a crash. One that may be rolled back does not wait until earlier
 // changes are written to the index. Instead it saves each dirty record when it first reads it. So a thousand scripts
@@ -86,6 +89,9 @@ func (tx *Tx) mayShareBatch() bool {
 // rollBackUnit restores the records in memory to their state before the unit.
 func (tx *Tx) rollBackUnit() {
 	u := &tx.undo
+	if tx.txn == nil {
+		tx.forgetUnitIndexes()
+	}
 	if tx.cleared { // The records that were read since the clear are wrong too.
 		clear(tx.recs)
 		tx.dirty = u.cleared
@@ -107,8 +113,16 @@ func (tx *Tx) rollBackUnit() {
 		}
 	}
 	tx.cleared, tx.nextOverdue, tx.order = false, nil, nil
-	if tx.txn == nil {
-		clear(tx.db.ranks)
+}
+
+// forgetUnitIndexes drops the indexes in memory that have followed the unit's changes. The others stay, because
+// building one reads a whole collection.
+func (tx *Tx) forgetUnitIndexes() {
+	for r := range tx.unitRecords {
+		if r.key[0] == prefixElement || r.key[0] == prefixScore {
+			delete(tx.db.ranks, r.key[:collectionPrefix])
+			tx.db.pending.forget(binary.BigEndian.Uint64([]byte(r.key[1:collectionPrefix])))
+		}
 	}
 }
 

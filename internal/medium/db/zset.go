@@ -216,20 +216,6 @@ func (tx *Tx) ZRank(key, member []byte, back bool) (int64, Score, error) {
 	return rank, s, err
 }
 
-// ZCount returns how many members have scores from low to high, both included.
-func (tx *Tx) ZCount(key []byte, low, high Score) (int64, error) {
-	if r, err := tx.get(ZSet, key); err == nil && r.row.count > rankFar && low <= high && tx.txn == nil {
-		n := r.row.count
-		if high != MaxScore {
-			n = tx.before(prefixScore, r.row, string(scoreKey(nil, 0, high+1, nil)[9:]))
-		}
-		return n - tx.before(prefixScore, r.row, string(scoreKey(nil, 0, low, nil)[9:])), nil
-	}
-	var n int64
-	err := tx.ZScores(key, low, high, false, func([]byte, Score) bool { n++; return true })
-	return n, err
-}
-
 // ScoreOf reads the score from what Each and Random give as a member's value.
 func ScoreOf(v Value) Score {
 	if len(v) != 8 {
