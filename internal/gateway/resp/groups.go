@@ -66,10 +66,8 @@ func (c *conn) history(tx *db.Tx, s *db.Entries, g *db.Group, consumer []byte, f
 	var ids []db.StreamID
 	var list []db.Delivery
 	if from != db.MaxStreamID() {
-		g.Deliveries(from.Next(), db.MaxStreamID(), func(id db.StreamID, d db.Delivery) bool {
-			if bytes.Equal(d.Consumer, consumer) {
-				ids, list = append(ids, id), append(list, d)
-			}
+		g.DeliveriesTo(g.Consumer(consumer), from.Next(), db.MaxStreamID(), func(id db.StreamID, d db.Delivery) bool {
+			ids, list = append(ids, id), append(list, d)
 			return int64(len(ids)) < count
 		})
 	}
@@ -331,14 +329,18 @@ func (c *conn) xpending(tx *db.Tx, a [][]byte) {
 	if g == nil {
 		return
 	}
-	if len(a) > at+3 && g.Consumer(a[at+3]) == nil || count <= 0 {
+	var of *db.Consumer
+	if len(a) > at+3 {
+		of = g.Consumer(a[at+3])
+	}
+	if len(a) > at+3 && of == nil || count <= 0 {
 		c.array(0)
 		return
 	}
 	c.counted(func() (n int) {
-		g.Deliveries(from, to, func(id db.StreamID, d db.Delivery) bool {
+		g.DeliveriesTo(of, from, to, func(id db.StreamID, d db.Delivery) bool {
 			since := max(tx.Now()-d.Time, 0)
-			if since < idle || len(a) > at+3 && !bytes.Equal(d.Consumer, a[at+3]) {
+			if since < idle {
 				return true
 			}
 			c.array(4)
@@ -362,14 +364,7 @@ func (c *conn) pendingSummary(g *db.Group) {
 		c.nullArray()
 		return
 	}
-	var first, last db.StreamID
-	g.Deliveries(db.StreamID{}, db.MaxStreamID(), func(id db.StreamID, _ db.Delivery) bool {
-		if first == (db.StreamID{}) {
-			first = id
-		}
-		last = id
-		return true
-	})
+	first, last := g.PendingRange()
 	c.entryID(first)
 	c.entryID(last)
 	c.counted(func() (n int) {
@@ -689,7 +684,7 @@ func (c *conn) infoStream(s *db.Entries) {
 	c.mapping(10)
 	c.infoState(s)
 	c.text("groups")
-	c.int(int64(len(s.Groups())))
+	c.int(s.GroupCount())
 	for _, back := range []bool{false, true} {
 		if back {
 			c.text("last-entry")
@@ -746,10 +741,7 @@ func (c *conn) infoFull(s *db.Entries, count int64) {
 // infoPending answers with what is pending in a group, or of one of its consumers.
 func (c *conn) infoPending(g *db.Group, of *db.Consumer, count int64) {
 	c.counted(func() (n int) {
-		g.Deliveries(db.StreamID{}, db.MaxStreamID(), func(id db.StreamID, d db.Delivery) bool {
-			if of != nil && !bytes.Equal(d.Consumer, of.Name) {
-				return true
-			}
+		g.DeliveriesTo(of, db.StreamID{}, db.MaxStreamID(), func(id db.StreamID, d db.Delivery) bool {
 			if of == nil {
 				c.array(4)
 				c.entryID(id)

@@ -251,9 +251,14 @@ func (c *conn) pick(tx *db.Tx, kind db.Kind, key []byte, n int64) (names [][]byt
 		})
 		return names, values, err
 	}
-	some, vals, err := tx.Random(kind, key, int(min(size, max(-n, 4096))), rng)
-	for range -n {
-		i := rng.IntN(len(some))
+	some, vals, err := c.pick(tx, kind, key, -n)
+	if int64(len(some)) < min(size, -n) { // The database has failed.
+		return nil, nil, err
+	}
+	var used int64
+	for range -n { // Each draw repeats an earlier element as often as one from the whole key would.
+		i := min(rng.Int64N(size), used)
+		used = max(used, i+1)
 		names, values = append(names, some[i]), append(values, vals[i])
 	}
 	return names, values, err

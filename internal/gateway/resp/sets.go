@@ -120,49 +120,16 @@ func (c *conn) smove(tx *db.Tx, a [][]byte) {
 // combined returns the intersection, union or difference of sets; op is i, u or d.
 // The result has at most limit members if that is not 0.
 func combined(tx *db.Tx, op byte, keys [][]byte, limit int) ([][]byte, error) {
-	smallest, least := 0, int64(-1)
-	for i, key := range keys {
-		n, err := tx.Len(db.Set, key)
-		if err != nil {
-			return nil, err
-		}
-		if least < 0 || n < least {
-			smallest, least = i, n
-		}
-	}
-	if op == 'u' {
-		return union(tx, keys)
-	}
-	from := 0
-	if op == 'i' {
-		if least == 0 {
-			return nil, nil
-		}
-		from = smallest
-	}
-	all, err := tx.Members(db.Set, keys[from])
-	if err != nil {
+	all, smallest, err := operandsOf(tx, keys, false)
+	switch {
+	case err != nil:
 		return nil, err
+	case op == 'i':
+		return intersection(tx, all, smallest, limit), nil
+	case op == 'd':
+		return difference(tx, all), nil
 	}
-	out := all[:0]
-	for _, m := range all {
-		keep := true
-		for i, key := range keys {
-			if i == from {
-				continue
-			}
-			if has, _ := tx.SHas(key, m); has != (op == 'i') {
-				keep = false
-				break
-			}
-		}
-		if keep {
-			if out = append(out, m); len(out) == limit {
-				break
-			}
-		}
-	}
-	return out, nil
+	return union(tx, keys)
 }
 
 func union(tx *db.Tx, keys [][]byte) ([][]byte, error) {

@@ -19,7 +19,7 @@ func zsetCommands() []commandRow {
 		{"zrank", -3, read, 1, 1, 1, (*conn).zrank},
 		{"zrevrank", -3, read, 1, 1, 1, (*conn).zrank},
 		{"zcount", 4, read, 1, 1, 1, (*conn).zcount},
-		{"zlexcount", 4, read, 1, 1, 1, (*conn).zcount},
+		{"zlexcount", 4, read, 1, 1, 1, (*conn).zlexcount},
 		{"zrange", -4, read, 1, 1, 1, (*conn).zrange},
 		{"zrevrange", -4, read, 1, 1, 1, (*conn).zrange},
 		{"zrangebyscore", -4, read, 1, 1, 1, (*conn).zrange},
@@ -273,13 +273,25 @@ func (c *conn) nameRange(a, b []byte) (low, high db.Bound, empty, ok bool) {
 }
 
 func (c *conn) zcount(tx *db.Tx, a [][]byte) {
-	q := zquery{key: a[1], limit: -1}
-	q.by = 's'
-	if is(a[0], "zlexcount") {
-		q.by = 'l'
+	low, high, ok := c.scoreRange(a[2], a[3])
+	if !ok {
+		return
 	}
-	if list, ok := c.query(tx, q, a[2], a[3]); ok {
-		c.int(int64(len(list)))
+	if n, err := tx.ZCount(a[1], low, high); c.succeeded(err) {
+		c.int(n)
+	}
+}
+
+func (c *conn) zlexcount(tx *db.Tx, a [][]byte) {
+	low, high, empty, ok := c.nameRange(a[2], a[3])
+	if !ok {
+		return
+	}
+	if empty {
+		high = db.Bound{Name: []byte{}, Open: true}
+	}
+	if n, err := tx.ZLexCount(a[1], low, high); c.succeeded(err) {
+		c.int(n)
 	}
 }
 
@@ -667,40 +679,24 @@ func (c *conn) areSources(tx *db.Tx, keys [][]byte) bool {
 	return true
 }
 
-// source reads a set or sorted set; the members of a set have the score 1.
-func (c *conn) source(tx *db.Tx, key []byte) (map[string]db.Score, error) {
-	kind := tx.Kind(key)
-	if c.db.DB.Split() && tx.Exists(db.ZSet, key) {
-		kind = db.ZSet
-	} else if c.db.DB.Split() {
-		kind = db.Set
-	}
-	if kind == db.None {
-		return nil, nil
-	}
-	if kind != db.Set && kind != db.ZSet {
-		return nil, db.ErrType
-	}
-	one := db.FloatScore(1)
-	if c.db.DB.Split() {
-		one = db.IntScore(1)
-	}
-	m := make(map[string]db.Score)
-	err := tx.Each(kind, key, db.Bound{}, db.Bound{}, false, func(name []byte, v db.Value) bool {
-		if m[string(name)] = one; kind == db.ZSet {
-			m[string(name)] = db.ScoreOf(v)
-		}
-		return true
-	})
-	return m, err
-}
-
 func (c *conn) combinePairs(tx *db.Tx, op byte, keys [][]byte, o combining) ([]pair, error) {
+	all, smallest, err := operandsOf(tx, keys, true)
+	if err != nil {
+		return nil, err
+	}
 	sources := make([]map[string]db.Score, len(keys))
-	for i, key := range keys {
-		var err error
-		if sources[i], err = c.source(tx, key); err != nil {
-			return nil, err
+	var wanted map[string]db.Score // The result has no other members.
+	switch op {
+	case 'i':
+		wanted = c.scoresOf(tx, all[smallest], nil)
+		sources[smallest] = wanted
+	case 'd':
+		wanted = c.scoresOf(tx, all[0], nil)
+		sources[0] = wanted
+	}
+	for i := range sources {
+		if sources[i] == nil {
+			sources[i] = c.scoresOf(tx, all[i], wanted)
 		}
 		if o.weights != nil && op != 'd' {
 			for m, s := range sources[i] {
@@ -712,9 +708,6 @@ func (c *conn) combinePairs(tx *db.Tx, op byte, keys [][]byte, o combining) ([]p
 	for _, next := range sources[1:] {
 		switch op {
 		case 'u':
-			if result == nil {
-				result = make(map[string]db.Score)
-			}
 			for m, s := range next {
 				if have, both := result[m]; both {
 					s = c.aggregate(o.aggregate, have, s)
@@ -782,16 +775,9 @@ func (c *conn) zintercard(tx *db.Tx, a [][]byte) {
 	if !ok {
 		return
 	}
-	list, err := c.combinePairs(tx, 'i', keys, combining{aggregate: 's'})
-	if err != nil {
-		c.err(err)
-		return
+	if all, smallest, err := operandsOf(tx, keys, true); c.succeeded(err) {
+		c.int(int64(len(intersection(tx, all, smallest, limit))))
 	}
-	n := len(list)
-	if limit > 0 {
-		n = min(n, limit)
-	}
-	c.int(int64(n))
 }
 
 func (c *conn) zrandmember(tx *db.Tx, a [][]byte) {
