@@ -30,6 +30,13 @@ const (
 // serverProps is the prefix of the properties that servers set and limit themselves.
 const serverProps = "atoll."
 
+// BucketRulesProp is the property with a bucket's rules. It alone may exceed maxPropValue, up to MaxBucketRules
+// bytes, which hold a lifecycle of 1,000 rules and still fit into a copy's metadata.
+const (
+	BucketRulesProp = serverProps + "bucket.rules"
+	MaxBucketRules  = 192 << 10
+)
+
 // Fullness says who may add nothing to the catalog. The elected controller publishes
 // it in State.
 type Fullness struct {
@@ -112,8 +119,12 @@ func (c *Catalog) admitProps(old map[string]string, m Medium) error {
 		return nil
 	}
 	for k, v := range m.Props {
-		if len(v) > maxPropValue && len(v) > len(old[k]) {
-			return fmt.Errorf("property %.64q of %d bytes: want at most %s: %w", k, len(v), atoll.FormatSize(maxPropValue), atoll.ErrTooLarge)
+		limit := maxPropValue
+		if k == BucketRulesProp {
+			limit = MaxBucketRules
+		}
+		if len(v) > limit && len(v) > len(old[k]) {
+			return fmt.Errorf("property %.64q of %d bytes: want at most %s: %w", k, len(v), atoll.FormatSize(int64(limit)), atoll.ErrTooLarge)
 		}
 	}
 	size := userPropBytes(m.Props)
@@ -138,8 +149,10 @@ func userPropBytes(props map[string]string) (n int) {
 // propExcess is the bytes by which values exceed maxPropValue. Such a value is older
 // than the limit and does not use up the space of the other properties.
 func propExcess(props map[string]string) (n int) {
-	for _, v := range props {
-		n += max(0, len(v)-maxPropValue)
+	for k, v := range props {
+		if k != BucketRulesProp {
+			n += max(0, len(v)-maxPropValue)
+		}
 	}
 	return n
 }

@@ -14,8 +14,12 @@ import (
 	"github.com/atollstore/atoll/internal/settings"
 )
 
-// maxBucketRules bounds the rules in a copy or label, which must have space for the rest.
-const maxBucketRules = 96 << 10
+// A copy or label must have space for more than a bucket's rules. It takes rules beyond maxBucketRules only if the
+// JSON of all the medium's properties, which include them, is within maxPropsJSON.
+const (
+	maxBucketRules = 96 << 10
+	maxPropsJSON   = 232 << 10
+)
 
 // Location says where a medium is in its cluster's tree of names and who may use it, or did until it was deleted.
 type Location struct {
@@ -38,7 +42,9 @@ func locationOf(st *catalog.State, rec catalog.Medium) Location {
 		BucketRules: settings.BucketRules.Of(rec), Revision: [2]int64{st.Generation, rec.Rev},
 	}
 	if len(l.BucketRules) > maxBucketRules {
-		l.BucketRules = "too large" // A restore reports rules that are not JSON.
+		if text, err := json.Marshal(rec.Props); err != nil || len(text) > maxPropsJSON {
+			l.BucketRules = "too large" // A restore reports rules that are not JSON.
+		}
 	}
 	return l
 }

@@ -36,7 +36,7 @@ import (
 //	description, properties      a text, and an object of texts
 //	quota, limits                bytes; {rate, burst, seconds} by the name of each limit
 //	bucketRules                  a bucket's policy, tags, and rules for CORS and expiry: the text of its
-//	                             record, or "too large" beyond 96 KiB
+//	                             record, or "too large" if it does not fit
 //	revision                     [generation, revision] of the catalog at which the medium had that name
 //	marks                        [{version, name, protected, release}]: the named, protected and released
 //	                             versions up to this one that had copies in the store

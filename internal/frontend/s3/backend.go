@@ -165,6 +165,10 @@ func (b backend) tryConfigure(ctx context.Context, bucket gateway.Bucket, change
 		return nil, err
 	}
 	if len(text) > len(settings.BucketRules.Of(m)) {
+		if len(text) > catalog.MaxBucketRules {
+			return nil, fmt.Errorf("the bucket's lifecycle, policy, CORS and tags would take %d bytes together, and the limit is %d; use fewer or shorter rules: %w",
+				len(text), catalog.MaxBucketRules, atoll.ErrTooLarge)
+		}
 		if err := b.env.Catalog.Admit(bucket.Owner); err != nil {
 			return nil, err
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// maxRulesBody bounds a request that sets rules or tags.
+	// maxRulesBody bounds a request that sets CORS rules or tags.
 	maxRulesBody = 32 << 10
 	maxBuckets   = 10_000
 )

@@ -16,6 +16,9 @@ const (
 	abandonAfter = 7 * day
 	maxDays      = 100 * 365
 	maxRuleID    = 255
+
+	maxLifecycleRules = 1000
+	maxLifecycleBody  = 1 << 20
 )
 
 type lifecycleConfiguration struct {
@@ -141,11 +144,14 @@ func (q *request) announceExpiry(o object) {
 
 func (q *request) putLifecycle() error {
 	var c lifecycleConfiguration
-	if err := q.readXML(&c, maxRulesBody); err != nil {
+	if err := q.readXML(&c, maxLifecycleBody); err != nil {
 		return err
 	}
 	if len(c.Rules) == 0 {
 		return errMalformedXML
+	}
+	if len(c.Rules) > maxLifecycleRules {
+		return invalidRequest("A lifecycle can have at most %d rules.", maxLifecycleRules)
 	}
 	ids := map[string]bool{}
 	for i := range c.Rules {
