@@ -94,6 +94,16 @@ func TestRequestLimitsShrinkLast(t *testing.T) {
 	})
 }
 
+func TestShort(t *testing.T) {
+	p := New(1 << 30)
+	for other, want := range map[int64]bool{500 * mib: false, 510 * mib: true} {
+		settle(p, other)
+		if p.Short() != want || p.MaxMedia() != 504 {
+			t.Errorf("with %d MiB outside the shares: short is %t, and %d media may be open", other/mib, p.Short(), p.MaxMedia())
+		}
+	}
+}
+
 func TestFairPart(t *testing.T) {
 	for _, c := range []struct {
 		used []int64

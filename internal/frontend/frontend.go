@@ -75,6 +75,7 @@ type Env struct {
 // Media is the part of mediaset.Set that frontends use. It has no way to open a medium.
 type Media interface {
 	OnWanted(release func())
+	OnMemoryShort(release func())
 	SetMounts(mediaset.MountLister)
 	PeekDatabase(atoll.MediumID) *db.DB
 	AnyImportLocked() bool

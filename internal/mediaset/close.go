@@ -176,7 +176,7 @@ func (o *Handle) CloseIdle(idle time.Duration) bool {
 	v.mu.Lock()
 	since := time.Since(o.idle)
 	v.mu.Unlock()
-	if idle > 0 && (since < recodeWait && (o.Recoding() || o.usable() && o.volume.Reordering()) || o.mustStayOpen()) {
+	if idle > 0 && (since < recodeWait && o.reorganizing() || o.mustStayOpen()) {
 		return false
 	}
 	v.mu.Lock()

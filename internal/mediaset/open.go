@@ -177,6 +177,7 @@ func (v *Set) admitOpen(ctx context.Context, id atoll.MediumID) (catalog.Head, e
 	if !h.Process.IsZero() || h.Since != 0 && !h.Clean {
 		return h, nil
 	}
+	v.evict(ctx)
 	return h, v.opts.Memory.Admit()
 }
 

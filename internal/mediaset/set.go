@@ -99,6 +99,7 @@ type Set struct {
 		unrecorded map[catalog.DefectKey]catalog.Defect // The catalog does not have these defects yet.
 		closed     bool
 		wanted     []func() // OnWanted registers these callbacks.
+		short      []func() // OnMemoryShort registers these.
 	}
 
 	failures failureLog

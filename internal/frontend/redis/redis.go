@@ -110,6 +110,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	s.transfers.life, s.transfers.cancel = context.WithCancel(context.Background())
 	env.Route(api.Mount{Path: dbtransfer.Path, Known: http.HandlerFunc(s.serveTransfer)})
 	env.Media.OnWanted(s.gateway.ReleaseUnused)
+	env.Media.OnMemoryShort(s.gateway.ReleaseOldest)
 	// These fail only if the gateway has been closed already.
 	peers := env.Listen.Peer(ALPN)
 	env.Group.Go(func() { _ = s.gateway.ServePeers(peers) })

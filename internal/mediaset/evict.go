@@ -1,0 +1,96 @@
+package mediaset
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+)
+
+const (
+	// maxEvictions is how many media close for one that opens. It exceeds one, so that the set can shrink.
+	maxEvictions = 2
+	// idleFraction says which fraction of budget.Pool.MaxMedia may always stay open without users. Otherwise a few
+	// buckets would evict each other at every request, on a server whose memory is taken by something else.
+	idleFraction = 16
+	// evictionWait is how long an open waits at most for closes that have fallen behind.
+	evictionWait = 5 * time.Second
+)
+
+// OnMemoryShort registers a gateway that keeps media open between requests. release should give up those that
+// were used least recently, and must not block.
+func (v *Set) OnMemoryShort(release func()) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.mu.short = append(v.mu.short, release)
+}
+
+// evict frees memory for a medium that is about to open: it closes the least recently used ones, if necessary.
+func (v *Set) evict(ctx context.Context) {
+	var last *Handle
+	for range maxEvictions {
+		last = cmp.Or(v.evictOne(), last)
+	}
+	v.mu.Lock()
+	behind := len(v.mu.ending) > maxParallelCloses
+	v.mu.Unlock()
+	if last == nil || !behind {
+		return
+	}
+	select {
+	case <-last.ended:
+	case <-time.After(evictionWait):
+	case <-ctx.Done():
+	}
+}
+
+// evictOne begins to close a medium and returns it, or nil. Media with background work come last.
+func (v *Set) evictOne() *Handle {
+	candidates := v.evictionCandidates()
+	for _, working := range []bool{false, true} {
+		for _, o := range candidates {
+			if o.reorganizing() == working && !o.mustStayOpen() && v.removeUnused(o) {
+				v.wg.Go(func() { _ = v.end(o) }) // end logs the error.
+				return o
+			}
+		}
+	}
+	return nil
+}
+
+// evictionCandidates returns the media that may close, the least recently used first, or none if memory
+// suffices. If too few are without users, it asks the gateways to release some for the next call.
+func (v *Set) evictionCandidates() (idle []*Handle) {
+	limit, short := v.opts.Memory.MaxMedia(), v.opts.Memory.Short()
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if len(v.mu.open) <= limit && !short {
+		return nil
+	}
+	for _, o := range v.mu.open {
+		if o.refs == 0 && o.usable() && o.Import() == nil {
+			idle = append(idle, o)
+		}
+	}
+	kept := limit / idleFraction
+	if len(idle) <= kept {
+		for _, release := range v.mu.short {
+			release()
+		}
+		return nil
+	}
+	slices.SortFunc(idle, func(a, b *Handle) int { return cmp.Or(a.idle.Compare(b.idle), cmp.Compare(a.id, b.id)) })
+	return idle[:len(idle)-kept]
+}
+
+// removeUnused takes a medium out of the set, unless it has got a user or has left meanwhile.
+func (v *Set) removeUnused(o *Handle) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if o.refs > 0 || o.Import() != nil || v.mu.open[o.id] != o {
+		return false
+	}
+	o.unused = true
+	v.remove(o)
+	return true
+}
