@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/medium/pebblefs"
 )
 
 // A crashed volume opens on slow disks however long that takes, but nobody waits for disks that hang.
@@ -42,5 +43,31 @@ func TestOpenOnSlowDisks(t *testing.T) {
 		defer o.Release()
 		s.check(time.Since(began) > OpenTimeout, "the disks are too fast for this test")
 		s.wantLetter(o.Volume(), 'b')
+	})
+}
+
+// Pebble reads without a context, as when it replays its log.
+func TestIndexReadsAreProgress(t *testing.T) {
+	simulate(t, func(ctx context.Context, s *testServer) {
+		o := s.acquire(s.create("volume", catalog.KindVolume))
+		defer o.Release()
+		opening, cancel := s.nodes.WhileReading(ctx, OpenTimeout)
+		defer cancel()
+		files, err := pebblefs.Open(opening, o.Volume(), pebblefs.Options{})
+		s.want(err, nil)
+		defer files.Close(ctx)
+		f, err := files.OpenReadWrite("file", "")
+		s.want(err, nil)
+		defer f.Close()
+		_, err = f.Write([]byte{1})
+		s.want(err, nil)
+		for range 4 {
+			time.Sleep(OpenTimeout / 2)
+			_, err = f.ReadAt(make([]byte, 1), 0)
+			s.want(err, nil)
+		}
+		s.want(opening.Err(), nil)
+		time.Sleep(2 * OpenTimeout)
+		s.want(opening.Err(), context.DeadlineExceeded)
 	})
 }

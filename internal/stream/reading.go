@@ -10,6 +10,7 @@ import (
 // contexts that are derived from it take their error from Err.
 type readingContext struct {
 	context.Context
+	nodes   *Nodes
 	idle    context.Context
 	last    atomic.Int64 // A read last succeeded at this time of Nodes.now.
 	expired atomic.Bool
@@ -20,7 +21,7 @@ type readingKey struct{}
 // WhileReading returns a context whose deadline passes once no read, scan of headers or recovery
 // under it has made progress for limit.
 func (n *Nodes) WhileReading(ctx context.Context, limit time.Duration) (_ context.Context, cancel context.CancelFunc) {
-	c := new(readingContext)
+	c := &readingContext{nodes: n}
 	c.Context = context.WithValue(ctx, readingKey{}, c)
 	c.last.Store(int64(n.now()))
 	c.idle, cancel = untilIdle(ctx, limit, func() time.Duration {
@@ -46,5 +47,15 @@ func (n *Nodes) noteRead(ctx context.Context) {
 	c, ok := ctx.Value(readingKey{}).(*readingContext)
 	if ok {
 		c.last.Store(int64(n.now()))
+	}
+}
+
+// ProgressOf returns a function that extends ctx as a read does. It is for reads that cannot run under ctx.
+func ProgressOf(ctx context.Context) func() {
+	c, ok := ctx.Value(readingKey{}).(*readingContext)
+	return func() {
+		if ok && c.idle.Err() == nil {
+			c.nodes.noteRead(c)
+		}
 	}
 }

@@ -92,6 +92,7 @@ func (f *file) ReadAt(p []byte, off int64) (int, error) {
 			return 0, fmt.Errorf("read file %s at %d: %w", f.name, s.at, err)
 		}
 	}
+	f.fs.progress()
 	if n < len(p) {
 		return n, io.EOF
 	}

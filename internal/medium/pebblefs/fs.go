@@ -19,6 +19,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/stream"
 )
 
 // DataStart is the byte from which on a volume is not the index's: it and what is
@@ -57,6 +58,7 @@ type FS struct {
 	abort   context.CancelFunc
 	wg      sync.WaitGroup
 
+	progress func() // progress keeps the context of Open from timing out while Pebble reads.
 	failure  *failure
 	deferral deferral
 	closing  atomic.Bool  // expendable files cannot be written
@@ -93,6 +95,7 @@ func Open(ctx context.Context, vol *volume.Volume, opts Options) (*FS, error) {
 		opts.Log = slog.New(slog.DiscardHandler)
 	}
 	fs := &FS{vol: vol, opts: opts, log: make(chan struct{}, 1), slots: make(chan struct{}, 8), kick: make(chan struct{}, 1)}
+	fs.progress = stream.ProgressOf(ctx)
 	fs.failure = newFailure(opts.Log, opts.Failed)
 	fs.deferral.sem = semaphore.NewWeighted(allWriters)
 	fs.deferral.on.Store(opts.Deferred && !vol.ReadOnly())
