@@ -194,12 +194,14 @@ func VolumeUsage(ctx context.Context, c *api.Client, s Spec) ([]Usage, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := m.List(ctx)
+	whole := s.Version == "" || s.Version == versionCur
+	r, err := c.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: s.Name, Changed: whole})
 	if err != nil {
 		return nil, err
 	}
+	r.Versions = visible(r.Versions)
 	var only *atollv1.Version
-	if s.Version != "" && s.Version != versionCur {
+	if !whole {
 		if only = FindSnap(r, s.Version); only == nil {
 			return nil, fmt.Errorf("version %q of volume %q: %w", s.Version, s.Name, atoll.ErrNotExist)
 		}
@@ -209,7 +211,10 @@ func VolumeUsage(ctx context.Context, c *api.Client, s Spec) ([]Usage, error) {
 	for _, v := range r.Versions {
 		number := strconv.FormatUint(v.Number, 10)
 		if only == nil || only == v {
-			used, err := changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.Name + "@" + number, From: before, AnyKind: true})
+			used := v.GetChangedBytes()
+			if v.ChangedBytes == nil { // Older servers never count.
+				used, err = changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.Name + "@" + number, From: before, AnyKind: true})
+			}
 			if err != nil {
 				return nil, err
 			}

@@ -214,7 +214,7 @@ func (m *Medium) checkVersions(ctx context.Context) (bad []error) {
 	}
 	for i := range s.Versions {
 		_, err := m.ReadRoot(ctx, s.Versions[i].Number)
-		if now := m.State(); err != nil && now.Find(s.Versions[i].Number) != nil {
+		if now := m.SharedState(); err != nil && now.Find(s.Versions[i].Number) != nil {
 			bad = append(bad, err)
 		}
 	}

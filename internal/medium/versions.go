@@ -302,10 +302,16 @@ type Commit struct {
 // State returns the versions as of the last manifest. The caller must not change
 // the properties in it.
 func (m *Medium) State() State {
+	s := m.SharedState()
+	s.Versions = slices.Clone(s.Versions)
+	return s
+}
+
+// SharedState is State in constant time. The list of versions is the manifest's, and nobody may change it.
+func (m *Medium) SharedState() State {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := m.mu.man.state()
-	s.Versions = slices.Clone(s.Versions)
 	s.LastNumber = max(s.LastNumber, m.mu.lastNumber)
 	s.Ancestors = slices.Clone(m.Info().Ancestors)
 	return s

@@ -77,9 +77,14 @@ func (b *Backend) findVersion(ctx context.Context, text string, _ any) (catalog.
 // versionMessage describes a version of rec.
 func versionMessage(rec catalog.Medium, st medium.State, v medium.Version, children []string) *atollv1.Version {
 	last, _ := st.Resolve(medium.VersionSpec{Last: true})
+	return describeVersion(rec, v, last.Number, st.Release, children)
+}
+
+// describeVersion is versionMessage for a caller that knows the numbers of the last and the released version.
+func describeVersion(rec catalog.Medium, v medium.Version, last, release uint64, children []string) *atollv1.Version {
 	out := &atollv1.Version{
 		Number: v.Number, Name: v.Name, Memo: v.Memo, Time: timestamppb.New(v.Time), Parent: v.Parent, SizeBytes: v.Size,
-		UsedBytes: v.Used, UniqueBytes: v.Unique, Last: v.Number == last.Number, Release: v.Number == st.Release,
+		UsedBytes: v.Used, UniqueBytes: v.Unique, Last: v.Number == last, Release: v.Number == release,
 		Protected: v.Flags&medium.FlagProtected != 0, Deleting: v.Flags&medium.FlagDeleting != 0,
 		Internal: v.Flags&medium.FlagInternal != 0, Children: children, Group: v.Props[propGroup],
 		Medium: rec.Name, MediumId: rec.ID.String(),
@@ -224,10 +229,27 @@ func (b *Backend) listVersionsHere(ctx context.Context, rec catalog.Medium, r *a
 		return nil, err
 	}
 	defer o.Release()
+	var exact *volume.Volume
 	if r.Exact {
-		return b.listVersions(ctx, rec, o.State(), r.All, o.Volume())
+		exact = o.Volume()
 	}
-	return b.listVersions(ctx, rec, o.State(), r.All, nil)
+	st := o.State()
+	out, err := b.listVersions(ctx, rec, st, r.All, exact)
+	if err != nil || !r.Changed {
+		return out, err
+	}
+	visible := slices.DeleteFunc(st.Versions, func(v medium.Version) bool { return v.Hidden() || v.Props[mediaset.PropTemporary] != "" })
+	changed, err := o.Volume().Changed(ctx, visible)
+	if err != nil {
+		return nil, naming.Named(err, rec)
+	}
+	for _, v := range out.Versions {
+		bytes, counted := changed[v.Number]
+		if counted {
+			v.ChangedBytes = &bytes
+		}
+	}
+	return out, nil
 }
 
 // listVersions describes the versions in st. It measures what each holds alone in exact, unless that is nil.
@@ -235,6 +257,10 @@ func (b *Backend) listVersions(ctx context.Context, rec catalog.Medium, st mediu
 	children, err := b.clones(ctx, rec.ID)
 	if err != nil {
 		return nil, err
+	}
+	names := map[uint64][]string{}
+	for _, c := range children {
+		names[c.Version] = append(names[c.Version], c.Name)
 	}
 	out := &atollv1.ListVersionsResponse{CurParent: st.CurParent, Release: st.Release}
 	if last, err := st.Resolve(medium.VersionSpec{Last: true}); err == nil {
@@ -252,13 +278,7 @@ func (b *Backend) listVersions(ctx context.Context, rec catalog.Medium, st mediu
 				return nil, err
 			}
 		}
-		var names []string
-		for _, c := range children {
-			if c.Version == v.Number {
-				names = append(names, c.Name)
-			}
-		}
-		out.Versions = append(out.Versions, versionMessage(rec, st, v, names))
+		out.Versions = append(out.Versions, describeVersion(rec, v, out.Last, st.Release, names[v.Number]))
 	}
 	return out, nil
 }
@@ -400,17 +420,18 @@ func (b *Backend) deleteVersions(ctx context.Context, o *mediaset.Handle, list [
 			return api.WithHint(fmt.Errorf("version %s of volume %q is protected: %w", naming.VersionLabel(v), o.Name(), atoll.ErrBusy), "unprotect it first")
 		}
 	}
+	var numbers []uint64
 	for _, v := range list {
 		if dryRun {
 			if _, unique, err := o.Volume().Usage(ctx, v.Number); err == nil {
 				out.Bytes += max(0, unique)
 			}
-		} else if err := o.Volume().DeleteVersion(ctx, v.Number); err != nil {
-			return err
+		} else {
+			numbers = append(numbers, v.Number)
 		}
 		out.Versions++
 	}
-	return nil
+	return o.Volume().DeleteVersions(ctx, numbers)
 }
 
 // releaseVersionHere is ReleaseVersion at the primary.

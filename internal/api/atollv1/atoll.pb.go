@@ -7814,7 +7814,8 @@ type Version struct {
 	Properties    map[string]string      `protobuf:"bytes,15,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Medium        string                 `protobuf:"bytes,16,opt,name=medium,proto3" json:"medium,omitempty"` // name
 	MediumId      string                 `protobuf:"bytes,17,opt,name=medium_id,json=mediumId,proto3" json:"medium_id,omitempty"`
-	Internal      bool                   `protobuf:"varint,18,opt,name=internal,proto3" json:"internal,omitempty"` // made by the server itself, shown with "all" only
+	Internal      bool                   `protobuf:"varint,18,opt,name=internal,proto3" json:"internal,omitempty"`                                    // made by the server itself, shown with "all" only
+	ChangedBytes  *int64                 `protobuf:"varint,240,opt,name=changed_bytes,json=changedBytes,proto3,oneof" json:"changed_bytes,omitempty"` // data written since the previous visible version; with "changed" only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7973,6 +7974,13 @@ func (x *Version) GetInternal() bool {
 		return x.Internal
 	}
 	return false
+}
+
+func (x *Version) GetChangedBytes() int64 {
+	if x != nil && x.ChangedBytes != nil {
+		return *x.ChangedBytes
+	}
+	return 0
 }
 
 type CreateVersionRequest struct {
@@ -8247,8 +8255,9 @@ func (x *SettleGroupRequest) GetMake() bool {
 type ListVersionsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Exact         bool                   `protobuf:"varint,2,opt,name=exact,proto3" json:"exact,omitempty"` // count unique bytes (walks the maps)
-	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`     // also those that are being deleted
+	Exact         bool                   `protobuf:"varint,2,opt,name=exact,proto3" json:"exact,omitempty"`       // count unique bytes (walks the maps)
+	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`           // also those that are being deleted
+	Changed       bool                   `protobuf:"varint,240,opt,name=changed,proto3" json:"changed,omitempty"` // count changed bytes (walks the maps of new versions)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8300,6 +8309,13 @@ func (x *ListVersionsRequest) GetExact() bool {
 func (x *ListVersionsRequest) GetAll() bool {
 	if x != nil {
 		return x.All
+	}
+	return false
+}
+
+func (x *ListVersionsRequest) GetChanged() bool {
+	if x != nil {
+		return x.Changed
 	}
 	return false
 }
@@ -19428,7 +19444,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rdamaged_bytes\x18\x04 \x01(\x03R\fdamagedBytes\x12%\n" +
 	"\x0erepaired_bytes\x18\x05 \x01(\x03R\rrepairedBytes\x12\x1a\n" +
 	"\bproblems\x18\x06 \x03(\tR\bproblems\x12\x1c\n" +
-	"\tunchecked\x18\a \x03(\tR\tunchecked\"\xdf\x04\n" +
+	"\tunchecked\x18\a \x03(\tR\tunchecked\"\x9c\x05\n" +
 	"\aVersion\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -19452,10 +19468,12 @@ const file_atoll_proto_rawDesc = "" +
 	"properties\x12\x16\n" +
 	"\x06medium\x18\x10 \x01(\tR\x06medium\x12\x1b\n" +
 	"\tmedium_id\x18\x11 \x01(\tR\bmediumId\x12\x1a\n" +
-	"\binternal\x18\x12 \x01(\bR\binternal\x1a=\n" +
+	"\binternal\x18\x12 \x01(\bR\binternal\x12)\n" +
+	"\rchanged_bytes\x18\xf0\x01 \x01(\x03H\x00R\fchangedBytes\x88\x01\x01\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x81\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
+	"\x0e_changed_bytes\"\x81\x02\n" +
 	"\x14CreateVersionRequest\x12\x14\n" +
 	"\x05media\x18\x01 \x03(\tR\x05media\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -19477,11 +19495,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x11HoldGroupResponse\"8\n" +
 	"\x12SettleGroupRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04make\x18\x02 \x01(\bR\x04make\"Q\n" +
+	"\x04make\x18\x02 \x01(\bR\x04make\"l\n" +
 	"\x13ListVersionsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05exact\x18\x02 \x01(\bR\x05exact\x12\x10\n" +
-	"\x03all\x18\x03 \x01(\bR\x03all\"\x92\x01\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\x12\x19\n" +
+	"\achanged\x18\xf0\x01 \x01(\bR\achanged\"\x92\x01\n" +
 	"\x14ListVersionsResponse\x12-\n" +
 	"\bversions\x18\x01 \x03(\v2\x11.atoll.v1.VersionR\bversions\x12\x1d\n" +
 	"\n" +
@@ -21294,6 +21313,7 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[47].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[89].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[102].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[117].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[125].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[149].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[175].OneofWrappers = []any{}

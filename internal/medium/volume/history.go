@@ -32,6 +32,8 @@ type history struct {
 	// with an error. A checkpoint leaves it behind; no event may come before.
 	doubt atomic.Bool
 
+	changed atomic.Pointer[map[versionPair]int64] // Changed keeps its counts here.
+
 	mu     sync.Mutex
 	parent uint64 // version that the present state grew from
 	event  uint64 // number of the last event
@@ -218,6 +220,7 @@ func (v *Volume) state() medium.State {
 	parent := v.hist.parent
 	v.hist.mu.Unlock()
 	st := v.store.State()
+	st.Versions = slices.Clone(st.Versions)
 	for _, m := range made {
 		if st.Find(m.Number) == nil {
 			i, _ := slices.BinarySearchFunc(st.Versions, m.Number, func(a medium.Version, n uint64) int { return cmp.Compare(a.Number, n) })

@@ -28,6 +28,9 @@ func Freeing(ctx context.Context) context.Context {
 
 func freeing(ctx context.Context) bool { return ctx.Value(freeingKey{}) != nil }
 
+// State implements Store.
+func (s onMedium) State() medium.State { return s.SharedState() }
+
 // NewEntry implements Store.
 func (s onMedium) NewEntry() Entry { return new(stream.Entry) }
 

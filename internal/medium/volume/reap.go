@@ -26,13 +26,30 @@ const (
 // any more; a version from which two lines go on stays, hidden, until only one
 // does. ErrBusy while it is protected; ErrNotExist.
 func (v *Volume) DeleteVersion(ctx context.Context, number uint64) error {
+	return v.DeleteVersions(ctx, []uint64{number})
+}
+
+// DeleteVersions is DeleteVersion for all of the versions or none, in one manifest.
+func (v *Volume) DeleteVersions(ctx context.Context, numbers []uint64) error {
+	if len(numbers) == 0 {
+		return nil
+	}
 	if err := v.check("delete a version of", 0, 0, true); err != nil {
 		return err
 	}
 	if err := v.Settled(ctx); err != nil {
 		return err
 	}
-	if err := v.deleteVersion(ctx, number, false); err != nil {
+	number := numbers[0]
+	err := v.store.Edit(ctx, func(s *medium.State) error {
+		for _, number = range numbers {
+			if err := markDeleted(s, number, false); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
 		return fmt.Errorf("delete version %d of volume %v: %w", number, v.id, err)
 	}
 	v.kickReaper()
@@ -40,20 +57,22 @@ func (v *Volume) DeleteVersion(ctx context.Context, number uint64) error {
 }
 
 func (v *Volume) deleteVersion(ctx context.Context, number uint64, force bool) error {
-	return v.store.Edit(ctx, func(s *medium.State) error {
-		p := s.Find(number)
-		switch {
-		case p == nil || p.Flags&medium.FlagDeleting != 0:
-			return atoll.ErrNotExist
-		case p.Flags&medium.FlagProtected != 0 && !force:
-			return fmt.Errorf("it is protected: %w", atoll.ErrBusy)
-		}
-		p.Flags = p.Flags&^medium.FlagProtected | medium.FlagDeleting
-		if s.Release == number {
-			s.Release = 0
-		}
-		return nil
-	})
+	return v.store.Edit(ctx, func(s *medium.State) error { return markDeleted(s, number, force) })
+}
+
+func markDeleted(s *medium.State, number uint64, force bool) error {
+	p := s.Find(number)
+	switch {
+	case p == nil || p.Flags&medium.FlagDeleting != 0:
+		return atoll.ErrNotExist
+	case p.Flags&medium.FlagProtected != 0 && !force:
+		return fmt.Errorf("it is protected: %w", atoll.ErrBusy)
+	}
+	p.Flags = p.Flags&^medium.FlagProtected | medium.FlagDeleting
+	if s.Release == number {
+		s.Release = 0
+	}
+	return nil
 }
 
 func (v *Volume) kickReaper() {
@@ -153,12 +172,13 @@ func (v *Volume) removable(st *medium.State, p *medium.Version, may map[uint64]b
 // so that it does not matter what it does meanwhile.
 func (v *Volume) reapOld(ctx context.Context, may map[uint64]bool) (int, error) {
 	v.hist.mu.Lock()
-	count, settled := v.hist.count, len(v.hist.queue) == 0
+	era, settled := v.era.Load(), len(v.hist.queue) == 0
 	v.hist.mu.Unlock()
 	st := v.store.State()
 	if !settled {
 		return 0, nil
 	}
+	st.Versions = slices.Clone(st.Versions)
 	frees, gone := &ledger{own: v.base}, []uint64(nil)
 	until := time.Now().Add(reapTime)
 	for i := 0; i < len(st.Versions) && len(gone) < reapBatch && time.Now().Before(until); i++ {
@@ -178,12 +198,18 @@ func (v *Volume) reapOld(ctx context.Context, may map[uint64]bool) (int, error) 
 	if len(gone) == 0 {
 		return 0, nil
 	}
+	// The count may take longer than the time between snapshots. These do not affect it, but must be settled.
+	settling, cancel := context.WithTimeout(ctx, reapRest)
+	defer cancel()
+	if v.Settled(settling) != nil {
+		return 0, errYield
+	}
 	if err := v.hist.lock(ctx); err != nil {
 		return 0, err
 	}
 	defer v.hist.unlock()
 	v.hist.mu.Lock()
-	same := v.hist.count == count
+	same := v.era.Load() == era && len(v.hist.queue) == 0
 	v.hist.mu.Unlock()
 	if !same || v.hist.doubt.Load() { // another line may go on from one of them
 		return 0, errYield

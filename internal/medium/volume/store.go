@@ -85,7 +85,7 @@ type Reader interface {
 	// Root returns the root of the last checkpoint before it was opened, or of
 	// the version that is read, nil if there was none.
 	Root() []byte
-	// State returns the versions as of the last manifest.
+	// State returns the versions as of the last manifest. The caller must not change their list.
 	State() medium.State
 	// ReadRoot returns the root of a version.
 	ReadRoot(ctx context.Context, number uint64) ([]byte, error)
