@@ -285,7 +285,7 @@ func ownName(r *http.Request) bool {
 	return name == "" || name == "localhost" || ip != nil
 }
 
-// The longest that calls may take: those that read or copy a whole volume, and
+// The longest that calls may take: those that read a whole volume's map, and
 // all others.
 const (
 	longCall  = 24 * time.Hour
@@ -298,14 +298,13 @@ const Unbounded = 365 * 24 * time.Hour
 // limitOf bounds a call.
 func limitOf(procedure string) time.Duration {
 	switch procedure {
-	case atollv1connect.VolumeServiceCheckVolumeProcedure, atollv1connect.VersionServiceDiffProcedure,
-		atollv1connect.VersionServiceListVersionsProcedure, atollv1connect.MemberServiceListEventsProcedure:
+	case atollv1connect.VersionServiceDiffProcedure, atollv1connect.VersionServiceListVersionsProcedure, atollv1connect.MemberServiceListEventsProcedure:
 		return longCall
 	case atollv1connect.MirrorServiceSyncMirrorProcedure, atollv1connect.MirrorServicePromoteMirrorProcedure, atollv1connect.MirrorServiceResyncMirrorProcedure:
-		return longCall
+		return Unbounded
 	case atollv1connect.ClusterServiceListLossesProcedure, atollv1connect.ClusterServiceSetNodeProcedure: // They may read all manifests.
 		return longCall
-	case atollv1connect.ClusterServiceAdoptSegmentsProcedure, atollv1connect.ClusterServiceDiscardSegmentsProcedure:
+	case atollv1connect.VolumeServiceCheckVolumeProcedure, atollv1connect.ClusterServiceAdoptSegmentsProcedure, atollv1connect.ClusterServiceDiscardSegmentsProcedure:
 		return Unbounded
 	}
 	return otherCall

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,8 +15,8 @@ import (
 	"github.com/atollstore/atoll/internal/cli/client"
 )
 
-// checkTimeout bounds a check that reads everything, unless --timeout is given.
-const checkTimeout = 24 * time.Hour
+// checkTimeout applies to a check unless --timeout is given. The server bounds each of its reads.
+const checkTimeout = api.Unbounded
 
 func (a *App) volumeCheck() *cobra.Command {
 	var full bool
@@ -37,7 +36,7 @@ was found, but some nodes did not respond.`,
   atoll volume check disk1 --read`,
 		Args: exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if full && !cmd.Flags().Changed("timeout") {
+			if !cmd.Flags().Changed("timeout") {
 				a.Timeout = checkTimeout
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {

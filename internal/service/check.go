@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -42,7 +42,7 @@ func (b *Backend) checkVolumeHere(ctx context.Context, rec catalog.Medium, r *at
 // purged meanwhile ends with ErrNotExist.
 func (b *Backend) checkGone(ctx context.Context, rec catalog.Medium, r *atollv1.CheckVolumeRequest) (out *atollv1.CheckVolumeResponse, err error) {
 	id, state := rec.ID, rec.State
-	verr := b.volumes.Borrow(ctx, rec, checkTime, func(ctx context.Context, o *mediaset.Handle) error {
+	verr := b.volumes.Borrow(ctx, rec, api.Unbounded, func(ctx context.Context, o *mediaset.Handle) error {
 		out, err = b.checkOpen(ctx, o, r.ReadAll)
 		return err
 	})
@@ -51,9 +51,6 @@ func (b *Backend) checkGone(ctx context.Context, rec catalog.Medium, r *atollv1.
 	}
 	return out, verr
 }
-
-// checkTime bounds the check of a medium that nobody uses.
-const checkTime = 24 * time.Hour
 
 // gone returns a medium that was removed: in the trash, or needed by clones.
 func (b *Backend) gone(ctx context.Context, id atoll.MediumID) (catalog.Medium, error) {

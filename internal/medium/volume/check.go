@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"sync"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
@@ -162,7 +163,7 @@ func (v *Volume) verifyBeyond(ctx context.Context, p *medium.Version, buf []byte
 	return w.run(ctx)
 }
 
-// Check reads the maps of the volume and of all its versions, holding up writes
+// Check reads the maps of the volume and of all its versions, holding up checkpoints
 // and backups, and compares them with one another and with the medium's counts.
 // What it finds wrong is ErrCorrupt.
 func (v *Volume) Check(ctx context.Context) error {
@@ -182,7 +183,8 @@ func (v *Volume) Check(ctx context.Context) error {
 	if err := v.locks.lock(ctx, all); err != nil {
 		return err
 	}
-	defer v.locks.unlock(all)
+	unlock := sync.OnceFunc(func() { v.locks.unlock(all) })
+	defer unlock()
 	if !v.opts.ReadOnly {
 		if err := v.wb.flush(ctx); err != nil {
 			return err
@@ -190,6 +192,7 @@ func (v *Volume) Check(ctx context.Context) error {
 		if err := v.checkpointLocked(ctx, nil); err != nil {
 			return err
 		}
+		unlock() // The checker reads that checkpoint, and only the next one changes the medium's counts.
 	}
 	c := newChecker(v)
 	err := c.run(ctx)
