@@ -17,6 +17,9 @@ import (
 // maxMadeBy bounds the bytes of a batch's PropMadeBy, since a version's properties are limited.
 const maxMadeBy = 1024
 
+// memberLimit is how much longer a batch may take for each member. A batch that times out has to start over.
+const memberLimit = 500 * time.Millisecond
+
 // dueSchedule is a schedule that wants a version now.
 type dueSchedule struct {
 	catalog.Schedule
@@ -36,10 +39,10 @@ type batch struct {
 
 func (b *batch) madeBy() string { return strings.Join(b.names, ",") }
 
-// accepts reports whether a schedule can join. All versions of a batch name the same rules, so the
+// accepts reports whether a schedule with remotes can join. All versions of a batch name the same rules, so the
 // members must agree on which are due.
 func (b *batch) accepts(s dueSchedule) bool {
-	if len(s.remotes) == 0 || len(b.members[0].remotes) == 0 || settings.Interval(s.rules) != b.interval || len(b.madeBy())+len(s.Spec) > maxMadeBy {
+	if len(b.members[0].remotes) == 0 || settings.Interval(s.rules) != b.interval || len(b.madeBy())+len(s.Spec) > maxMadeBy {
 		return false
 	}
 	return !slices.ContainsFunc(s.rules, func(r settings.Rule) bool {
@@ -50,7 +53,10 @@ func (b *batch) accepts(s dueSchedule) bool {
 
 // addToBatch adds a schedule to the first batch that accepts it, or to a new one.
 func addToBatch(batches []*batch, s dueSchedule) []*batch {
-	i := slices.IndexFunc(batches, func(b *batch) bool { return b.accepts(s) })
+	i := -1
+	if len(s.remotes) > 0 {
+		i = slices.IndexFunc(batches, func(b *batch) bool { return b.accepts(s) })
+	}
 	if i < 0 {
 		i, batches = len(batches), append(batches, &batch{interval: settings.Interval(s.rules), due: map[string]bool{}})
 	}
@@ -69,6 +75,8 @@ func addToBatch(batches []*batch, s dueSchedule) []*batch {
 // runBatch creates a batch's versions, and applies retention. It records the attempt first, so that
 // an unreachable medium is retried only after retrySchedule.
 func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, passLimit+time.Duration(len(b.members))*memberLimit)
+	defer cancel()
 	var members []dueSchedule
 	var media []catalog.Medium
 	var errs []error

@@ -13,6 +13,9 @@ import (
 // leadEvery is how often the leader looks at the trash and the schedules.
 const leadEvery = 2 * time.Second
 
+// passLimit bounds a pass of the leader. The next one continues its work.
+const passLimit = time.Minute
+
 // lead runs the leader's periodic tasks, such as emptying the trash and creating scheduled versions. It is
 // harmless if two servers believe that they lead: each step is one transaction, or at worst creates an extra
 // version.
@@ -37,7 +40,7 @@ func (w *Worker) lead(ctx context.Context) {
 			compare.run(ctx)
 			continue
 		}
-		pass, done := context.WithTimeout(ctx, time.Minute)
+		pass, done := context.WithTimeout(ctx, passLimit)
 		if err := w.raiseLevel(pass); err != nil && ctx.Err() == nil {
 			w.log.Warn("format level not raised", "err", err)
 		}
@@ -50,7 +53,7 @@ func (w *Worker) lead(ctx context.Context) {
 		if time.Since(rewound) > rewindEvery && w.RewindSchedules(pass, time.Now()) == nil { // After a failure, the next pass retries.
 			rewound = time.Now()
 		}
-		if err := w.RunSchedules(pass, time.Now()); err != nil && ctx.Err() == nil {
+		if err := w.RunSchedules(ctx, time.Now()); err != nil && ctx.Err() == nil {
 			w.log.Warn("scheduled versions not created; retrying in a minute", "err", err)
 		}
 		if err := w.stepEncryption(pass); err != nil && ctx.Err() == nil {

@@ -73,25 +73,27 @@ func byPeriod(r settings.Rule, versions []*atollv1.Version) (periods [][]uint64)
 	return periods
 }
 
-// RunSchedules makes and removes the versions that schedules want at a time.
+// RunSchedules makes and removes the versions that schedules want at a time. It begins no batch after passLimit.
 func (w *Worker) RunSchedules(ctx context.Context, now time.Time) error {
-	all, err := w.cat.Schedules(ctx)
+	pass, cancel := context.WithTimeout(ctx, passLimit)
+	defer cancel()
+	all, err := w.cat.Schedules(pass)
 	if err != nil {
 		return err
 	}
 	var errs []error
 	var batches []*batch
 	for _, s := range all {
-		d, err := w.checkSchedule(ctx, s, now)
-		if ctx.Err() != nil {
-			return ctx.Err()
+		d, err := w.checkSchedule(pass, s, now)
+		if pass.Err() != nil {
+			return pass.Err()
 		}
 		if errs = append(errs, scheduleError(s, err)); d != nil {
 			batches = addToBatch(batches, *d)
 		}
 	}
 	for _, b := range batches {
-		if ctx.Err() != nil {
+		if pass.Err() != nil {
 			break
 		}
 		errs = append(errs, w.runBatch(ctx, b, now))

@@ -99,12 +99,12 @@ func reaped(ctx context.Context, o *mediaset.Handle) error {
 	}
 	return mediaset.Poll(ctx, o, func() bool {
 		st := o.State()
+		lines := map[uint64]int{st.CurParent: 1}
 		for _, v := range st.Versions {
-			lines := len(st.Children(v.Number))
-			if st.CurParent == v.Number {
-				lines++
-			}
-			if v.Flags&medium.FlagDeleting != 0 && pins[v.Number] == 0 && lines <= 1 {
+			lines[v.Parent]++
+		}
+		for _, v := range st.Versions {
+			if v.Flags&medium.FlagDeleting != 0 && pins[v.Number] == 0 && lines[v.Number] <= 1 {
 				return false
 			}
 		}
