@@ -56,12 +56,14 @@ type upkeep struct {
 	flushing  atomic.Bool // A memtable is being flushed, or will be again.
 
 	reclaim reclaimer
+	quiet   quietTimer
 }
 
 func (u *upkeep) init() {
 	u.ctx, u.stop = context.WithCancel(context.Background())
 	u.open, u.closing = context.WithCancel(context.Background())
 	u.kick = make(chan struct{}, 1)
+	u.quiet.init()
 }
 
 func (u *upkeep) wake() {
@@ -120,6 +122,10 @@ func (x *Index) startUpkeep() {
 			select {
 			case <-u.kick:
 			case <-tick:
+			case <-u.quiet.timer.C:
+				if u.quiet.expired() {
+					u.wg.Go(x.flushIdleLog)
+				}
 			case <-u.ctx.Done():
 				return
 			case <-x.failure.done:
@@ -189,6 +195,7 @@ func firstCompaction(m *pebble.Metrics) int64 {
 func (x *Index) wrote(n int) {
 	u := &x.upkeep
 	written := u.written.Add(int64(n))
+	u.quiet.touch()
 	u.report()
 	if written >= measureBytes {
 		u.wake()
