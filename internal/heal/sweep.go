@@ -86,6 +86,24 @@ func isStray(st *catalog.State, id atoll.NodeID, seg atoll.SegmentID) bool {
 	return s.ID != 0 && !in && !slices.Contains(s.Nodes, id)
 }
 
+// membersRead reports whether every member can read a segment. A node that has just started lists segments whose files it has not seen yet.
+func (h *Healer) membersRead(ctx context.Context, set catalog.Copyset, seg atoll.SegmentID) bool {
+	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	defer cancel()
+	for _, id := range set.Nodes {
+		node, err := h.opts.Nodes.Node(id)
+		if err != nil {
+			return false
+		}
+		header, err := node.Index(ctx, seg, 0, 1)
+		if err != nil {
+			return false
+		}
+		header.Release()
+	}
+	return true
+}
+
 // evict removes copies that every member of their copysets was just seen to hold, or
 // that their head lists as dropped, or that are empty and have no head (H5).
 func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *catalog.State, ripe map[atoll.CopysetID][]wire.SegmentInfo) {
@@ -107,7 +125,7 @@ func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *cata
 	var bytes int64
 	for set, copies := range ripe {
 		for _, c := range copies {
-			spare := evictable(st.Copysets[set], c.Seg, answers)
+			spare := evictable(st.Copysets[set], c.Seg, answers) && h.membersRead(ctx, st.Copysets[set], c.Seg)
 			if !spare { // new members never get a dropped segment (H2), and a closed medium does not remove it
 				head := h.head(ctx, heads, c.Seg.Medium)
 				spare = head != nil && head.HasDropped(c.Seg)

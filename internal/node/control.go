@@ -209,14 +209,12 @@ func (n *Node) putState(st state) error {
 
 // fenceAbsent fences a segment that is not here.
 func (n *Node) fenceAbsent(id atoll.SegmentID, epoch atoll.Epoch) (wire.Tail, error) {
-	st, known := n.states.get(id)
+	st, _ := n.states.get(id)
 	if epoch < st.epoch {
 		return wire.Tail{}, fmt.Errorf("fence segment %v: epoch %v, fenced at %v: %w", id, epoch, st.epoch, atoll.ErrFenced)
 	}
 	st.id, st.epoch = id, epoch
-	if !known {
-		st.flags = fencedFirst
-	}
+	st.flags |= fencedFirst // A tombstone does not prove that the segment was ever created.
 	if err := n.putState(st); err != nil {
 		return wire.Tail{}, fmt.Errorf("fence segment %v: %w", id, err)
 	}

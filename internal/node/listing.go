@@ -2,12 +2,13 @@ package node
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
-// listRetry is the pause after a listing in the background has failed.
+// listRetry is the first pause after a listing in the background has failed.
 const listRetry = time.Minute
 
 // listsLater reports whether Open leaves the directory to the background (S10). ext4 reads a directory in the order
@@ -37,7 +38,7 @@ func (n *Node) listFiles(expected func(atoll.SegmentID) bool) (there map[atoll.S
 
 // listLoop compares the directory with the states, unless Open has.
 func (n *Node) listLoop() {
-	for !n.states.listed.Load() {
+	for pause := listRetry; !n.states.listed.Load(); pause = min(2*pause, 24*time.Hour) {
 		err := n.compareFiles()
 		if err == nil || n.stopped() != nil {
 			return
@@ -46,7 +47,7 @@ func (n *Node) listLoop() {
 		select {
 		case <-n.stop:
 			return
-		case <-time.After(listRetry):
+		case <-time.After(pause):
 		}
 	}
 }
@@ -88,8 +89,16 @@ func (n *Node) findFile(id atoll.SegmentID) error {
 	if n.states.listed.Load() || n.states.expectsFile(id) {
 		return nil
 	}
+	f, err := n.fs.Open(segmentPath(id))
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
+		return nil
+	}
+	if err != nil { // No listing says that there is a file.
+		return err
+	}
+	_ = f.Close() // Nothing was written.
 	st, _ := n.states.get(id)
-	st, err := n.adoptOrRemove(id, st)
+	st, err = n.adoptOrRemove(id, st)
 	if err != nil || st.flags&exists == 0 {
 		return err
 	}

@@ -14,7 +14,8 @@ import (
 //   - It removes a file that a crash brings back (S4). That need ends when the removal is durable.
 //   - It keeps a fenced primary from creating the segment, and then acknowledging writes to it. A primary creates
 //     each replica once, and appends only when all exist. So this matters only where the fence came
-//     before the creation, and such a fence is never forgotten.
+//     before the creation, and such a fence is never forgotten. Earlier releases did not mark theirs, which
+//     leaves those primaries to their leases.
 //   - It refuses a creation that was on its way during the deletion. One that arrives after so many more deletions
 //     leaves garbage, as a node does that has missed a deletion. The primary removes that, or heal (H5).
 const keptTombstones = 4096
