@@ -47,6 +47,7 @@ var scenarios = []scenario{
 	{"s3 uploads", (*versionsBench).s3Uploads},
 	{"memory usual", (*versionsBench).memoryUsual},
 	{"memory tenfold", (*versionsBench).memoryTenfold},
+	{"growth", (*versionsBench).growth},
 }
 
 func (b *versionsBench) tell(format string, args ...any) {
