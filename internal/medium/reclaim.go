@@ -144,6 +144,7 @@ func (m *Medium) sweep(ctx context.Context) {
 	defer full.Stop()
 	doom := time.NewTimer(m.opts.Grace)
 	defer doom.Stop()
+	var listAfter time.Time
 	for {
 		select {
 		case <-ctx.Done():
@@ -160,11 +161,17 @@ func (m *Medium) sweep(ctx context.Context) {
 				m.outdated.Store(true)
 				m.kick(m.keeps)
 			}
-			m.removeLeftovers(ctx)
+			if !time.Now().Before(listAfter) {
+				listed := m.removeLeftovers(ctx)
+				listAfter = time.Now().Add(time.Duration(listed) * listPausePerReplica)
+			}
 			full.Reset(m.opts.Sweep)
 		}
 	}
 }
+
+// listPausePerReplica keeps the search for leftovers at the same share of a processor, whatever the medium's size.
+const listPausePerReplica = time.Millisecond
 
 // grace returns how long what was dropped or compacted now stays on nodes: less
 // while space is short, since what compaction frees is what it goes on with.
@@ -342,7 +349,7 @@ func (m *Medium) setUnverified(o atoll.Ordinal, still []atoll.NodeID) {
 // removeLeftovers compares what nodes hold with the table and deletes what a
 // durable manifest says was dropped. Nothing follows from what a listing lacks, and what
 // is not known is kept (M6). It also seals the copies that missed their seal.
-func (m *Medium) removeLeftovers(ctx context.Context) {
+func (m *Medium) removeLeftovers(ctx context.Context) (listed int) {
 	before := m.own.head()
 	copies, err := m.opts.Nodes.List(ctx, m.id)
 	m.sealMissed(ctx, before, copies)
@@ -353,7 +360,7 @@ func (m *Medium) removeLeftovers(ctx context.Context) {
 	unknown := 0
 	for _, c := range copies {
 		if ctx.Err() != nil || !m.Serves() {
-			return
+			return 0
 		}
 		switch m.fate(c.Seg, head) {
 		case fateDropped:
@@ -369,6 +376,7 @@ func (m *Medium) removeLeftovers(ctx context.Context) {
 	if unknown > 0 {
 		m.log.Warn("nodes hold segments that no record references; keeping them", "medium", m.id, "count", unknown)
 	}
+	return len(copies)
 }
 
 type fate uint8
