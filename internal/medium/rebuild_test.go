@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
 	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/tiertest"
 	"github.com/atollstore/atoll/internal/wire"
 )
 
@@ -70,6 +71,7 @@ func (b *book) writeBulk(t *testing.T) {
 
 // Segments are so small here that a manifest often spans several of them.
 func TestFindAgreesWithCatalog(t *testing.T) {
+	tiertest.Standard(t)
 	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		b, rng := writtenBook(t, c, 16), rand.New(rand.NewPCG(1, 1))
 		for i := range uint64(200) {

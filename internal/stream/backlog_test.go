@@ -4,10 +4,13 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // More entries wait behind a slow node than the core has places for. Each must get its own answer.
 func TestLongBacklog(t *testing.T) {
+	tiertest.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2)
 		w := c.writer(twoReplicas)
