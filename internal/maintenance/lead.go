@@ -53,11 +53,11 @@ func (w *Worker) lead(ctx context.Context) {
 		if time.Since(rewound) > rewindEvery && w.RewindSchedules(pass, time.Now()) == nil { // After a failure, the next pass retries.
 			rewound = time.Now()
 		}
-		if err := w.RunSchedules(ctx, time.Now()); err != nil && ctx.Err() == nil {
-			w.log.Warn("scheduled versions not created; retrying in a minute", "err", err)
-		}
 		if err := w.stepEncryption(pass); err != nil && ctx.Err() == nil {
 			w.log.Warn("key rotation not finished; retrying", "err", err)
+		}
+		if err := w.RunSchedules(ctx, time.Now()); err != nil && ctx.Err() == nil {
+			w.log.Warn("scheduled versions not created; retrying in a minute", "err", err)
 		}
 		done()
 	}

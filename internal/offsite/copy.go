@@ -111,7 +111,12 @@ func (r *Runner) send(ctx context.Context, store *Store, j *job, rec catalog.Med
 			meta.Newest = max(meta.Newest, v.Number)
 		}
 	}
-	if opts.Metadata, err = json.Marshal(meta); err != nil {
+	opts.Metadata, err = json.Marshal(meta)
+	if len(opts.Metadata) > remote.MaxMetadata && meta.BucketRules != "" {
+		meta.BucketRules = rulesTooLarge
+		opts.Metadata, err = json.Marshal(meta)
+	}
+	if err != nil {
 		return remote.CopyResult{}, err
 	}
 	return store.Copy(qos.WithPacer(ctx, r.opts.Background), src, opts)

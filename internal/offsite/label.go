@@ -21,6 +21,9 @@ const (
 	maxPropsJSON   = 232 << 10
 )
 
+// rulesTooLarge stands for bucket rules that do not fit. A restore reports rules that are not JSON.
+const rulesTooLarge = "too large"
+
 // Location says where a medium is in its cluster's tree of names and who may use it, or did until it was deleted.
 type Location struct {
 	Name string `json:"name"`
@@ -43,7 +46,7 @@ func locationOf(st *catalog.State, rec catalog.Medium) Location {
 	}
 	if len(l.BucketRules) > maxBucketRules {
 		if text, err := json.Marshal(rec.Props); err != nil || len(text) > maxPropsJSON {
-			l.BucketRules = "too large" // A restore reports rules that are not JSON.
+			l.BucketRules = rulesTooLarge
 		}
 	}
 	return l

@@ -92,11 +92,11 @@ func (tx *Tx) ZScore(key, member []byte) (Score, bool, error) {
 	if err != nil || r.row.kind == None {
 		return 0, false, err
 	}
-	e := tx.element(r.row, member)
-	if e.val == nil {
+	val := tx.peekElement(r.row, member)
+	if val == nil {
 		return 0, false, nil
 	}
-	return Score(binary.BigEndian.Uint64(e.val)), true, nil
+	return Score(binary.BigEndian.Uint64(val)), true, nil
 }
 
 // ZRem removes a member and reports whether there was one.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"sync"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
@@ -183,8 +182,9 @@ func (v *Volume) Check(ctx context.Context) error {
 	if err := v.locks.lock(ctx, all); err != nil {
 		return err
 	}
-	unlock := sync.OnceFunc(func() { v.locks.unlock(all) })
-	defer unlock()
+	c := newChecker(v)
+	c.holdsWrites = true
+	defer c.releaseWrites()
 	if !v.opts.ReadOnly {
 		if err := v.wb.flush(ctx); err != nil {
 			return err
@@ -192,9 +192,8 @@ func (v *Volume) Check(ctx context.Context) error {
 		if err := v.checkpointLocked(ctx, nil); err != nil {
 			return err
 		}
-		unlock() // The checker reads that checkpoint, and only the next one changes the medium's counts.
+		c.releaseWrites() // The checker reads that checkpoint, and only the next one changes the medium's counts.
 	}
-	c := newChecker(v)
 	err := c.run(ctx)
 	if err == nil {
 		err = c.compare()
@@ -210,6 +209,25 @@ type checker struct {
 	v      *Volume
 	seen   map[atoll.Ordinal]*segmentUse
 	mapped map[uint64]int64 // pages by version; 0 is the present state
+
+	holdsWrites bool // The checker has the range lock of all pages.
+}
+
+func (c *checker) releaseWrites() {
+	if c.holdsWrites {
+		c.v.locks.unlock(pageRange{0, maxPages})
+	}
+	c.holdsWrites = false
+}
+
+// step holds writes up again once their changes of the map, which no checkpoint can store meanwhile, outgrow its memory.
+func (c *checker) step(ctx context.Context) error {
+	if c.holdsWrites || !c.v.pages.crowded() {
+		return ctx.Err()
+	}
+	err := c.v.locks.lock(ctx, pageRange{0, maxPages})
+	c.holdsWrites = err == nil
+	return err
 }
 
 type segmentUse struct {
@@ -294,7 +312,7 @@ func (c *checker) version(ctx context.Context, st *medium.State, number, parent 
 		}
 		return nil
 	}
-	w := walk{a: mine, others: []source{above}, to: ^uint32(0), stop: ctx.Err}
+	w := walk{a: mine, others: []source{above}, to: ^uint32(0), stop: func() error { return c.step(ctx) }}
 	w.node = func(ni uint32, loc atoll.Location, birth uint32) bool {
 		if err == nil && loc != 0 && loc != elsewhere {
 			err = cmp.Or(c.use(loc, nodeBlocks, "map node", uint64(ni)), young(loc, birth, "map node", uint64(ni)))
