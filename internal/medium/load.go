@@ -22,18 +22,15 @@ func (m *Medium) loadManifest(ctx context.Context, h catalog.Head) error {
 		}
 	}
 	m.mu.man, m.mu.lastNumber = man, man.LastNumber
-	for i := range max(man.First, int(base-1)/chunkEntries) {
-		m.table.install(i, nil)
-	}
+	chunks := make([]*chunk, max(man.First+len(man.Chunks), chunkIndex(base)))
 	for i, r := range man.Chunks {
-		var c *chunk
 		if !r.IsZero() {
-			c = &chunk{firstOrd: firstOrdinal(man.First + i)}
+			chunks[man.First+i] = &chunk{firstOrd: firstOrdinal(man.First + i)}
 		}
-		m.table.install(man.First+i, c)
 	}
+	m.table.chunks.Store(&chunks)
 	// The manifest's own records may lie in segments that only the head lists.
-	if last := chunkIndex(h.Next - 1); h.Next > base && last >= len(*m.table.chunks.Load()) {
+	if last := chunkIndex(h.Next - 1); h.Next > base && last >= len(chunks) {
 		m.table.install(last, &chunk{firstOrd: firstOrdinal(last)})
 	}
 	if err := man.readTable(m.blocks(ctx), m.table.load); err != nil {
