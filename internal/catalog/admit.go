@@ -30,10 +30,10 @@ const (
 // serverProps is the prefix of the properties that servers set and limit themselves.
 const serverProps = "atoll."
 
-// BucketRulesProp is the property with a bucket's rules. It alone may exceed maxPropValue, up to MaxBucketRules
+// bucketRulesProp is settings.BucketRules. It alone may exceed maxPropValue, up to MaxBucketRules
 // bytes, which hold a lifecycle of 1,000 rules and still fit into a copy's metadata.
 const (
-	BucketRulesProp = serverProps + "bucket.rules"
+	bucketRulesProp = serverProps + "bucket.rules"
 	MaxBucketRules  = 192 << 10
 )
 
@@ -120,7 +120,7 @@ func (c *Catalog) admitProps(old map[string]string, m Medium) error {
 	}
 	for k, v := range m.Props {
 		limit := maxPropValue
-		if k == BucketRulesProp {
+		if k == bucketRulesProp {
 			limit = MaxBucketRules
 		}
 		if len(v) > limit && len(v) > len(old[k]) {
@@ -150,7 +150,7 @@ func userPropBytes(props map[string]string) (n int) {
 // than the limit and does not use up the space of the other properties.
 func propExcess(props map[string]string) (n int) {
 	for k, v := range props {
-		if k != BucketRulesProp {
+		if k != bucketRulesProp {
 			n += max(0, len(v)-maxPropValue)
 		}
 	}

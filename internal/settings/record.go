@@ -189,7 +189,7 @@ const (
 	Attachments State = reserved + "attachments"  // Attachments lists the block devices that may write to a volume.
 	Incomplete  State = reserved + "incomplete"   // A new medium is being restored; the text says from where.
 	Mirror      State = reserved + "mirror"       // The medium is read-only, as a member of the mirror of this name.
-	BucketRules State = catalog.BucketRulesProp   // BucketRules has a bucket's policy, tags, and rules for CORS and expiry.
+	BucketRules State = reserved + "bucket.rules" // BucketRules has a bucket's policy, tags, and rules for CORS and expiry.
 	WasBucket   State = reserved + "bucket.was"   // The pages may be those of a bucket. See HasBucketPages.
 )
 
