@@ -54,6 +54,9 @@ type Pool struct {
 	compactions *semaphore.Weighted // This semaphore limits compactions while space is short.
 	reordering  atomic.Bool         // One volume at a time reorders its pages.
 
+	busy       atomic.Pointer[time.Time] // Clients last made much traffic at this time.
+	compacting atomic.Pointer[Volume]    // This volume runs a round of idle compaction.
+
 	// departed and arrived count the bytes whose append to the log has begun and ended. In between, bytes may
 	// count twice: as owed, and as used.
 	departed, arrived atomic.Int64
@@ -189,7 +192,9 @@ func (p *Pool) kick() {
 // idle one learns by a checkpoint what its overwrites left dead, and all compact when
 // others have filled the disks.
 func (p *Pool) Maintain() {
-	for _, v := range p.list() {
+	volumes := p.list()
+	p.sampleTraffic(volumes)
+	for _, v := range volumes {
 		if v.quiet() && v.logBytes.Load() > max(urgentBytes, 8*v.dirtyMap()) {
 			v.forceCheckpoint()
 		}

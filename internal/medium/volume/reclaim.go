@@ -18,7 +18,8 @@ import (
 // is enough, the stock, is a few segments for what is on its way and a part of
 // the disk. Everything follows from how much of the stock is there:
 //
-//	above 1.05  segments of which half is dead are compacted now and then
+//	above 1.05  segments of which half is dead are compacted now and then, and
+//	            others while the server is idle (idlecompact.go)
 //	below 1.05  the best segment is compacted, whatever it is, one after the other;
 //	            checkpoints come sooner, since what was overwritten counts as dead
 //	            only after one
@@ -93,6 +94,9 @@ type reclaimer struct {
 
 	warned atomic.Int64 // A failed compaction was last logged at this time, in nanoseconds of the clock.
 
+	sampled atomic.Int64 // The pool has counted this many bytes of reads and writes.
+	idle    idleCompaction
+
 	mu struct {
 		sync.Mutex
 		busy    []atoll.Ordinal // segments that are being compacted
@@ -105,6 +109,7 @@ func (r *reclaimer) init() {
 	r.discards = time.NewTimer(discardDelay)
 	r.discards.Stop()
 	r.delay.init()
+	r.idle.period, r.idle.settled.live = time.Now(), -1
 }
 
 // mayWarn returns true once a minute at most. On a full disk, compactions fail many times a second for hours.
@@ -312,6 +317,7 @@ func (v *Volume) compactor(first bool) {
 			if first && !hurry && rest == easyRest {
 				rest = v.recode(ctx)
 				v.reorderIfIdle(ctx)
+				v.compactIfIdle()
 			} else if first && hurry && v.store.Garbage().Cooling > 0 {
 				rest = min(rest, v.recode(ctx))
 			} else if recodes {
@@ -334,6 +340,9 @@ func (v *Volume) idleUnderPressure() bool {
 func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Duration {
 	if s.late {
 		return lateRest
+	}
+	if !hurry && v.pool.compacting.Load() == v { // The round takes these segments too, with fewer manifests.
+		return easyRest
 	}
 	begun := time.Now()
 	dead := s.dead()
