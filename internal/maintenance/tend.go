@@ -77,6 +77,7 @@ func (w *Worker) tend(ctx context.Context) {
 	defer wg.Wait() // tend returns only when ctx has ended
 	wg.Go(func() { w.opts.Quotas.ReportSpace(ctx) })
 	wg.Go(func() { w.moveClasses(ctx) })
+	wg.Go(func() { w.compactIdle(ctx) })
 	t := NewTender(w)
 	for range retry.Every(ctx, tendEvery) {
 		if !w.leads() {
