@@ -199,9 +199,9 @@ func lives(st *catalog.State, id atoll.NodeID) bool {
 	return is && n.Up && !n.Report.Silent && n.State != catalog.NodeRemoved
 }
 
-// list asks nodes what they hold of some copysets, side by side. Who does not
+// list asks nodes what they hold of the wanted segments, side by side. Who does not
 // answer is not in the result.
-func (h *Healer) list(ctx context.Context, ids []atoll.NodeID, sets map[atoll.CopysetID]bool) map[atoll.NodeID]held {
+func (h *Healer) list(ctx context.Context, ids []atoll.NodeID, wanted func(wire.SegmentInfo) bool) map[atoll.NodeID]held {
 	out := make(map[atoll.NodeID]held, len(ids))
 	var mu sync.Mutex
 	var all sync.WaitGroup
@@ -210,7 +210,7 @@ func (h *Healer) list(ctx context.Context, ids []atoll.NodeID, sets map[atoll.Co
 		places <- struct{}{}
 		all.Go(func() {
 			defer func() { <-places }()
-			list, err := h.opts.Nodes.ListNode(ctx, id, sets)
+			list, err := h.opts.Nodes.ListNodeFunc(ctx, id, wanted)
 			if err != nil {
 				if ctx.Err() == nil {
 					h.log.DebugContext(ctx, "node does not say what it holds", "node", id, "err", err)

@@ -29,7 +29,7 @@ func TestListingTimesOutOnlyWithoutProgress(t *testing.T) {
 			d.owner.Nodes.AddLocal(d.heir, distantNode{d.Node(d.heir), delay})
 			h := Open(Options{Catalog: d.owner.Catalog, Nodes: d.owner.Nodes, Local: func() map[atoll.NodeID]Node { return nil }})
 			defer h.Close()
-			got := h.list(d.t.Context(), []atoll.NodeID{d.heir}, nil)[d.heir]
+			got := h.list(d.t.Context(), []atoll.NodeID{d.heir}, func(wire.SegmentInfo) bool { return true })[d.heir]
 			if len(got) != want {
 				d.t.Errorf("with %v for each page: %d segments, want %d", delay, len(got), want)
 			}

@@ -112,14 +112,14 @@ func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *cata
 		if !slices.ContainsFunc(copies, func(c wire.SegmentInfo) bool { return isStray(st, id, c.Seg) }) {
 			continue
 		}
-		sets[st.Copysets[set].Root()] = true
+		sets[set] = true
 		for _, n := range st.Copysets[set].Nodes {
 			if !slices.Contains(ask, n) {
 				ask = append(ask, n)
 			}
 		}
 	}
-	answers := h.list(ctx, ask, sets)
+	answers := h.list(ctx, ask, func(c wire.SegmentInfo) bool { return sets[st.CopysetOf(c.Seg).ID] })
 	heads := lookup{}
 	gone, kept := 0, 0
 	var bytes int64

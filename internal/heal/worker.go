@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/wire"
 )
 
 const (
@@ -133,17 +134,18 @@ func (w *worker) pass(ctx context.Context, st *catalog.State, sets []catalog.Cop
 	if len(sets) == 0 {
 		return false
 	}
-	of, ask := map[atoll.CopysetID]bool{}, []atoll.NodeID{w.id}
+	ask := []atoll.NodeID{w.id}
 	for _, set := range sets {
 		w.place(set)
-		of[set.Root()] = true
 		for _, id := range set.Nodes {
 			if lives(st, id) && !slices.Contains(ask, id) {
 				ask = append(ask, id)
 			}
 		}
 	}
-	lists := w.h.list(ctx, ask, of)
+	lists := w.h.list(ctx, ask, func(c wire.SegmentInfo) bool {
+		return slices.ContainsFunc(sets, func(set catalog.Copyset) bool { return set.Contains(c.Seg) })
+	})
 	verdicts := make([]verdict, len(sets))
 	var jobs []job
 	var waiting []atoll.SegmentID
