@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
 var (
@@ -22,7 +23,7 @@ var (
 		(*world).storm, (*world).storm, (*world).failover, (*world).failover, (*world).loseDisk, (*world).loseDisk,
 		(*world).replaceDisk, (*world).loseCatalog, (*world).rot, (*world).rotAnywhere, (*world).crashOnFullDisks,
 		(*world).outliveLease, (*world).startEncrypting, (*world).crashOthers, (*world).mountExclusively,
-		(*world).delayMount, (*world).destroySegment,
+		(*world).delayMount, (*world).destroySegment, (*world).rest,
 	}
 )
 
@@ -61,6 +62,16 @@ func (w *world) episode(trouble func(*world)) {
 	w.undo = nil
 	concurrently(w.media, (*medium).pause)
 	w.checkRecovery()
+}
+
+// rest leaves the media without clients until idle servers compact them, and strikes while they may be at it.
+func (w *world) rest() {
+	w.logf("episode: rest")
+	concurrently(w.media, (*medium).pause)
+	time.Sleep(volume.IdlePeriod - 10*time.Second + w.between(time.Second, time.Minute))
+	victim := pick(w, w.machines...)
+	victim.awaitWork()
+	w.inject(pick(w, outages...), victim, w.between(time.Millisecond, 10*time.Second))
 }
 
 // storm mixes the operator's actions with faults that overlap, and that follow each other into the recovery.
