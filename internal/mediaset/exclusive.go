@@ -114,6 +114,7 @@ func (x *Exclusive) tryClaim() (bool, error) {
 	case taken || locked:
 		return false, errImporting(rec)
 	case rec.Kind == catalog.KindVolume && o.refs > 1:
+		x.set.askToLeave(o)
 		return false, nil
 	}
 	o.slot.holder.Store(x)

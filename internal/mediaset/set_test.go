@@ -42,6 +42,21 @@ func TestBorrowerYieldsToClose(t *testing.T) {
 	})
 }
 
+func TestBorrowerYieldsToImport(t *testing.T) {
+	simulate(t, func(ctx context.Context, s *testServer) {
+		rec, borrowed := s.create("disk", catalog.KindVolume), make(chan struct{})
+		go s.Borrow(ctx, rec, time.Hour, func(work context.Context, _ *Handle) error {
+			close(borrowed)
+			<-work.Done()
+			return nil
+		})
+		<-borrowed
+		x, err := s.acquire(rec).Exclusive(ctx, ExclusiveOptions{})
+		s.want(err, nil)
+		s.want(x.Abort(), nil)
+	})
+}
+
 func TestDelayOpening(t *testing.T) {
 	simulate(t, func(ctx context.Context, s *testServer) {
 		rec := s.create("disk", catalog.KindVolume)
