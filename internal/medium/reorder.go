@@ -115,6 +115,11 @@ func (r *reordering) copy(ctx context.Context, live []Run) error {
 	if err := r.checkSources(); err != nil {
 		return err
 	}
+	for _, o := range r.from {
+		if err := r.m.prefetchRemapsIn(ctx, o); err != nil {
+			return err
+		}
+	}
 	for _, run := range live {
 		if run.Blocks == 0 || run.Blocks > atoll.MaxBatchBlocks || run.Kind < FirstKind {
 			return fmt.Errorf("run %+v: %w", run, atoll.ErrInvalid)

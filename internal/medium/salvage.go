@@ -199,7 +199,7 @@ func (m *Medium) salvageRemap(o atoll.Ordinal, err error) error {
 }
 
 // SalvageRemaps gives up the blocks of an open medium whose remaps no replica has, or with dryRun only counts them. Until
-// then, the segments that hold those blocks cannot be compacted.
+// then, the segments that hold those blocks cannot be compacted. Either way it repairs those that the cache still has.
 func (m *Medium) SalvageRemaps(ctx context.Context, dryRun bool) (loss Loss, err error) {
 	var lost []atoll.Ordinal
 	err = m.readAllRemaps(ctx, func(o atoll.Ordinal, _ *remap, damage error) {
@@ -216,19 +216,21 @@ func (m *Medium) SalvageRemaps(ctx context.Context, dryRun bool) (loss Loss, err
 	defer func() { <-m.moves }()
 	c := &compaction{remaps: map[atoll.Ordinal]*remap{}}
 	for _, o := range lost {
-		r, err := m.remapOf(ctx, o) // The cache may still have it.
+		r, err := m.remapOf(ctx, o)
 		switch {
 		case Damaged(err):
 			live, _ := m.LiveBlocks(o)
 			loss.DataBytes += int64(live) * atoll.BlockSize
-			c.remaps[o] = newRemap(m.id, o, nil)
+			if !dryRun {
+				c.remaps[o] = newRemap(m.id, o, nil)
+			}
 		case err != nil:
 			return Loss{}, err
 		case r != nil:
 			c.remaps[o] = r
 		}
 	}
-	if dryRun {
+	if len(c.remaps) == 0 {
 		return loss, nil
 	}
 	return loss, m.writeManifest(ctx, &checkpoint{moved: c})
