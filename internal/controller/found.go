@@ -85,7 +85,7 @@ func FoundSets(st *catalog.State, noted []catalog.Copyset, segs []FoundSegment, 
 		if was.ID == 0 && !slices.ContainsFunc(held[id], func(s FoundSegment) bool { return s.Code != held[id][0].Code }) {
 			set.Data = held[id][0].Code.Data
 		}
-		found := divide(set, held[id], listed)
+		found := divide(st, set, held[id], listed)
 		if !slices.Equal(was.Nodes, found.Nodes) || len(was.Moves) > 0 || found.Halves != nil {
 			out = append(out, found)
 		}
@@ -121,9 +121,10 @@ func guessMembers(st *catalog.State, segs []FoundSegment, listed func(atoll.Node
 }
 
 // divide finds the members of a set, and halves it while they miss a segment.
-func divide(set catalog.Copyset, segs []FoundSegment, listed func(atoll.NodeID) bool) FoundSet {
+func divide(st *catalog.State, set catalog.Copyset, segs []FoundSegment, listed func(atoll.NodeID) bool) FoundSet {
 	out, missed := FoundSet{Copyset: set}, false
 	out.Nodes = foundMembers(set.Nodes, segs, listed)
+	replaceRemoved(st, out.Nodes, segs)
 	for _, s := range segs {
 		if s.misses(out.Nodes, set.Nodes, listed) {
 			missed, out.Divided = true, out.Divided || len(s.Holders) >= min(len(set.Nodes), 2)
@@ -135,7 +136,7 @@ func divide(set catalog.Copyset, segs []FoundSegment, listed func(atoll.NodeID) 
 	rest, half := set.Halves(0)
 	for _, part := range []catalog.Copyset{rest, half} {
 		own := slices.DeleteFunc(slices.Clone(segs), func(s FoundSegment) bool { return !part.Contains(s.ID) })
-		out.Halves = append(out.Halves, divide(part, own, listed))
+		out.Halves = append(out.Halves, divide(st, part, own, listed))
 	}
 	return out
 }
@@ -162,6 +163,25 @@ func foundMembers(before []atoll.NodeID, segs []FoundSegment, listed func(atoll.
 		}
 	}
 	return members
+}
+
+// replaceRemoved gives the place of a removed member to a node that holds a segment which no member does. Repair
+// replaces other removed members, but would have no source for that segment.
+func replaceRemoved(st *catalog.State, members []atoll.NodeID, segs []FoundSegment) {
+	removed := func(id atoll.NodeID) bool { return st.Nodes[id].State == catalog.NodeRemoved }
+	isMember := func(id atoll.NodeID) bool { return slices.Contains(members, id) }
+	count := map[atoll.NodeID]int{}
+	for _, s := range segs {
+		if len(s.Places) > 0 || slices.ContainsFunc(s.Holders, isMember) {
+			continue
+		}
+		for _, id := range s.Holders {
+			count[id]++
+		}
+	}
+	if place := slices.IndexFunc(members, removed); place >= 0 && len(count) > 0 {
+		members[place] = mostFirst(count)[0]
+	}
 }
 
 // placeShards gives each position to the node with most shards for it, and returns the members and those nodes.
