@@ -8,9 +8,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"github.com/atollstore/atoll/internal/tiertest"
 )
+
+// figureMark begins the lines that tiertest.Figure logs.
+const figureMark = "figure: "
 
 // growth runs the tests of large, aged state at their full size, and prints their figures. They are tests
 // because modelled disks need virtual time, so this scenario measures the source tree and not the binary.
@@ -29,7 +30,7 @@ func (b *versionsBench) growth(ctx context.Context) error {
 	for _, pkg := range slices.Compact(packages) {
 		out, err := runGrowthTests(ctx, pkg)
 		for text := range strings.Lines(out) {
-			_, figure, _ := strings.Cut(strings.TrimSpace(text), tiertest.FigureMark)
+			_, figure, _ := strings.Cut(strings.TrimSpace(text), figureMark)
 			if cells := strings.Split(figure, " | "); len(cells) == 3 {
 				fmt.Printf(line, cells[0], cells[1], cells[2])
 			}
