@@ -232,8 +232,12 @@ func (c *checker) step(ctx context.Context) error {
 
 type segmentUse struct {
 	blocks int
-	used   [atoll.MaxSegmentBlocks / 64]uint64
+	used   *[atoll.MaxSegmentBlocks / 64]uint64 // It is nil beyond maxBitmaps.
 }
+
+// maxBitmaps is in how many segments a check looks for blocks that are used twice, which takes 64 MiB. An aged volume
+// has millions. In the others it only counts; a read would still refuse such a block for its check bits.
+const maxBitmaps = 8192
 
 func newChecker(v *Volume) *checker {
 	return &checker{v: v, seen: make(map[atoll.Ordinal]*segmentUse), mapped: make(map[uint64]int64)}
@@ -248,12 +252,18 @@ func (c *checker) use(loc atoll.Location, n int, what string, idx uint64) error 
 	s := c.seen[loc.Ordinal()]
 	if s == nil {
 		s = new(segmentUse)
+		if len(c.seen) < maxBitmaps {
+			s.used = new([atoll.MaxSegmentBlocks / 64]uint64)
+		}
 		c.seen[loc.Ordinal()] = s
 	}
 	s.blocks += n
 	for b := int(loc.Block()); n > 0; b, n = b+1, n-1 {
 		if loc.Ordinal() == 0 || b >= atoll.MaxSegmentBlocks {
 			return fmt.Errorf("%s %d points to %v, which does not exist: %w", what, idx, loc, atoll.ErrCorrupt)
+		}
+		if s.used == nil {
+			continue
 		}
 		if s.used[b>>6]&(1<<(b&63)) != 0 {
 			return fmt.Errorf("%s %d points to %v, which holds other data: %w", what, idx, loc, atoll.ErrCorrupt)
