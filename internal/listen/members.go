@@ -36,7 +36,7 @@ const maxMemberHandshakes = 512
 type Members struct {
 	acceptor *acceptor
 	tls      *tls.Config
-	etcd     atomic.Pointer[string] // etcd is the socket of the embedded etcd, or empty.
+	etcd     atomic.Pointer[etcdTarget]
 	Wire     net.Listener
 	log      *slog.Logger
 	mu       struct {
@@ -59,8 +59,25 @@ func ForMembers(network host.Net, addr string, id *pki.Identity, etcdSocket stri
 	return m, nil
 }
 
-// SetEtcd says where the embedded etcd answers, empty for nowhere.
-func (m *Members) SetEtcd(socket string) { m.etcd.Store(&socket) }
+// etcdTarget is the socket of the embedded etcd, or none. Its tunnels last until ctx ends.
+type etcdTarget struct {
+	socket string
+	ctx    context.Context
+	cancel context.CancelFunc
+}
+
+// tunnelGrace is how long the requests in a tunnel have once etcd is about to stop. etcd itself would wait
+// over 5 s for the watches there, and meanwhile expire the leases that nobody can renew.
+const tunnelGrace = 250 * time.Millisecond
+
+// SetEtcd says where the embedded etcd answers, empty for nowhere. It ends the tunnels to the previous one.
+func (m *Members) SetEtcd(socket string) {
+	ctx, cancel := context.WithCancel(context.Background())
+	previous := m.etcd.Swap(&etcdTarget{socket, ctx, cancel})
+	if previous != nil {
+		time.AfterFunc(tunnelGrace, previous.cancel)
+	}
+}
 
 // Addr returns the address that is listened on.
 func (m *Members) Addr() string { return m.acceptor.socket.Addr().String() }
@@ -120,17 +137,19 @@ func (m *Members) serve(ctx context.Context, c net.Conn) {
 
 // tunnel connects a member with the embedded etcd.
 func (m *Members) tunnel(ctx context.Context, c net.Conn) {
-	socket := *m.etcd.Load()
-	if socket == "" {
+	etcd := m.etcd.Load()
+	if etcd.socket == "" {
 		_ = c.Close()
 		return
 	}
-	up, err := host.TCP{}.Dial(ctx, "unix:"+socket)
+	up, err := host.TCP{}.Dial(ctx, "unix:"+etcd.socket)
 	if err != nil {
 		m.log.Warn("etcd does not respond to a peer", "err", err)
 		_ = c.Close()
 		return
 	}
+	stop := context.AfterFunc(etcd.ctx, func() { _ = up.Close() })
+	defer stop()
 	Splice(ctx, c, up)
 }
 
