@@ -99,6 +99,7 @@ func open(ctx context.Context, vol *volume.Volume, o Options, openIndex func(peb
 func (db *DB) indexOptions(table int64) *pebble.Options {
 	o := &pebble.Options{
 		Cache:                       db.memory.index.Cache(),
+		Cleaner:                     pebble.DeleteCleaner{}, // Flushed logs stay. After a restart on a full disk, their space lets a compaction run.
 		MemTableSize:                uint64(table),
 		MemTableStopWritesThreshold: 4,
 		L0CompactionThreshold:       8,

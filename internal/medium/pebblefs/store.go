@@ -25,7 +25,9 @@ func (x *Index) openStore(o *pebble.Options) (err error) {
 	if o.FormatMajorVersion == pebble.FormatDefault {
 		o.FormatMajorVersion = pebble.FormatNewest
 	}
-	o.Cleaner = deleteLogs{noReuse: noReuse{}}
+	if o.Cleaner == nil {
+		o.Cleaner = deleteLogs{noReuse: noReuse{}}
+	}
 	o.Logger, o.EventListener = pebbleLog{x.failure}, x.listener()
 	o.Experimental.CompactionScheduler, o.Experimental.SpanPolicyFunc = &x.scheduler, tablesByLetter
 	// Such a flush reads tables, and is retried for ever if it cannot. An ingestion returns the error.
