@@ -159,8 +159,10 @@ func TestMixedBatches(t *testing.T) {
 func TestRollbackRepeatsNoKeyStream(t *testing.T) {
 	var ledger crypttest.Ledger
 	var key crypt.Wrapped
-	var places [2]atoll.Location
-	for life := range places {
+	// The medium's first note races with the write, which so has three possible places.
+	const lives = 4
+	places := map[atoll.Location]bool{}
+	for life := range lives {
 		encrypted(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 			o := c.Owner("a")
 			o.Keys = ledger.Keyring(mediumtest.KeyName)
@@ -174,10 +176,10 @@ func TestRollbackRepeatsNoKeyStream(t *testing.T) {
 			must(t, err)
 			k := openToy(t, o, 9)
 			k.check(t, k.putMany(t, 1, uint64(life)))
-			places[life] = k.at[0]
+			places[k.at[0]] = true
 		})
 	}
-	if err := ledger.Err(); err != nil || places[0] != places[1] || ledger.Blocks() != 2 {
+	if err := ledger.Err(); err != nil || len(places) == lives || ledger.Blocks() != lives {
 		t.Errorf("%d blocks at %v: %v", ledger.Blocks(), places, err)
 	}
 }
