@@ -14,10 +14,9 @@ func TestConsoleOfThreeServers(t *testing.T) {
 	tiertest.Extended(t)
 	need(t, chromium)
 	needRoot(t)
-	c := &cluster{t: t}
-	disks := []string{tempDir(t), tempDir(t), tempDir(t)}
-	for i, roles := range []string{"controller,node,gateway", "node,gateway", "node,gateway"} {
-		c.join(roles, "--disk", disks[i], "--disk-limit", "4G", "--replicas", "3", "--repair-after", "5s", "--repair-rate", "1M")
+	c := &cluster{t: t, prepare: func(s *server) { s.args = append(s.args, "--disk", s.dir+"/disk2") }}
+	for _, roles := range []string{"controller,node,gateway", "node,gateway", "node,gateway"} {
+		c.join(roles, "--disk-limit", "4G", "--replicas", "3", "--repair-after", "5s", "--repair-rate", "1M")
 	}
 	first, asked, doomed := c.all[0], c.all[1], c.all[2]
 	doomed.create("disk", "256M")
@@ -58,10 +57,11 @@ func TestConsoleOfThreeServers(t *testing.T) {
 
 	doomed.kill()
 	b.open("#nodes")
-	b.see("no server running", "Repair in progress", "Being replaced by", "which is lost", "copied", disks[0], disks[2])
+	b.see("no server running", "Repair in progress", "Being replaced by", "which is lost", "copied", first.dir+"/disk2", doomed.dir+"/disk2")
 	b.look("cluster-repair")
 	b.open("#medium/disk")
-	b.seeIn(".medium-health", "degraded", "host3", "receiving", disks[2])
+	eitherDisk := doomed.dir + "/disk" // Placement is random, so one of the two may hold nothing of this volume.
+	b.seeIn(".medium-health", "degraded", "host3", "receiving", eitherDisk)
 	b.look("cluster-replicas")
 	b.open("#")
 	b.see("Degraded", "Volume writes", "2 of 3 running", "nothing is lost")

@@ -54,7 +54,7 @@
       if (parts.length === 0 && wanted) return `no ${selector}`
       const shown = tidy(parts.map(part => part.innerText ?? part.textContent).concat(selector === 'body' ? messages : []).join(' '))
       const wrong = texts.filter(text => shown.includes(text) !== wanted)
-      return wrong.length === 0 ? '' : `${selector} ${wanted ? 'lacks' : 'still has'} ${JSON.stringify(wrong)}`
+      return wrong.length === 0 ? '' : `${selector} ${wanted ? 'lacks' : 'still has'} ${JSON.stringify(wrong)} in "${shown.slice(0, 300)}"`
     },
     click: label => press(usable(foreground(), controls).find(element => labels(element).includes(label)), label),
     clickNear: (text, label) => foreground() === document.body ? press(controlNear(text, label), label) : 'a dialog is open',
