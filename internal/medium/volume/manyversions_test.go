@@ -117,9 +117,11 @@ func costsWithVersions(t *testing.T, versions, segmentPages int) (search, firstD
 				t.Fatalf("%d live runs: %v", len(live), err)
 			}
 		})
-		if i == 0 || cost.took <= search.took {
+		if i == 0 {
 			search = cost
 		}
+		// A search that finds a buffer pool empty allocates more.
+		search = versionCost{cost.maps, min(search.allocated, cost.allocated), min(search.took, cost.took)}
 	}
 	return search, firstDU, nextDU
 }
