@@ -220,9 +220,11 @@ func (c *checker) releaseWrites() {
 	c.holdsWrites = false
 }
 
-// step holds writes up again once their changes of the map, which no checkpoint can store meanwhile, outgrow its memory.
+// step holds writes up again once they need a checkpoint, which cannot run meanwhile: to free the map's memory,
+// or the blocks that they have overwritten.
 func (c *checker) step(ctx context.Context) error {
-	if c.holdsWrites || !c.v.pages.crowded() {
+	needSpace := c.v.reclaim.urgent.Load() != 0 && c.v.checkpointDue()
+	if c.holdsWrites || !needSpace && !c.v.pages.crowded() {
 		return ctx.Err()
 	}
 	err := c.v.locks.lock(ctx, pageRange{0, maxPages})

@@ -2,12 +2,14 @@ package volume
 
 import (
 	"bytes"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
 )
 
@@ -50,5 +52,44 @@ func TestWritesPassLongCheck(t *testing.T) {
 		}
 		no(t, <-checked)
 		no(t, v.Verify(ctx))
+	})
+}
+
+// Only a checkpoint frees overwritten blocks, so overwrites must not fill the disks during a check.
+func TestOverwritesWaitForLongCheckOnFullDisks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const diskSize = 128 << 20
+		c, ctx := mediumtest.NewCluster(t, 1), t.Context()
+		defer c.Close()
+		c.Limit(diskSize)
+		owner := c.Owner("primary")
+		policy := catalog.Policy{Replicas: 1, Segment: atoll.MaxBatchBlocks + 8}
+		rec, err := medium.Create(ctx, owner.Options(), catalog.Medium{Name: "disk", Kind: catalog.KindVolume, Owner: "root", Size: 4 << 20, Policy: policy})
+		no(t, err)
+		var slow atomic.Bool
+		readRoot := func() {
+			if slow.Load() {
+				time.Sleep(time.Second)
+			}
+		}
+		v := mustOpen(t, observedRoots{OnMedium(owner.Open(rec.ID)), readRoot}, Options{Mode: Writethrough})
+		defer v.Abort()
+		for range 50 {
+			writeAndSnapshot(t, v, 1)
+		}
+
+		slow.Store(true)
+		checked := make(chan error, 1)
+		go func() {
+			defer slow.Store(false)
+			checked <- v.Check(ctx)
+		}()
+		data := bytes.Repeat([]byte{1}, 256<<10)
+		for written := 0; written < diskSize && err == nil; written += len(data) {
+			err = v.Write(ctx, nil, data, 0, true)
+			time.Sleep(100 * time.Millisecond)
+		}
+		no(t, <-checked)
+		no(t, err)
 	})
 }
