@@ -31,7 +31,7 @@ func NewForManyMedia(t *testing.T, flags ...string) *server.Server {
 func UseInTurn(t *testing.T, s *server.Server, kind string, write, read func(name string)) {
 	t.Helper()
 	limit := s.Env().Memory.MaxMedia()
-	count := limit * 5 / 4
+	count := limit * 3 / 2 // A gateway releases a quarter at once, in no order, and all of those must close.
 	if tiertest.FullSize() {
 		count = 10_000
 	}
