@@ -107,18 +107,26 @@ func (c *Catalog) awaitPrimaryEnd(ctx context.Context, h Head, kind MediumKind) 
 // Challenge marks the record of a process that seems to be dead. A live process removes the mark
 // at its next renewal. For a dead one, a successor's wait starts now and not when the lease ends.
 // Challenge does nothing to a process whose release does not answer challenges.
+// After a success, a record without the mark in State proves an answer. So Challenge fails if the
+// process has ended, or if the watch is late.
 func (c *Catalog) Challenge(ctx context.Context, id atoll.UUID) error {
 	ctx, done := bound(ctx)
 	defer done()
 	key := processKey(id)
 	for range maxRaces {
 		got, err := c.read(ctx, key)
-		if err != nil || got[0].Mod == 0 {
+		if err != nil {
 			return err
 		}
+		if got[0].Mod == 0 {
+			return fmt.Errorf("challenge process %v: %w", id, atoll.ErrNotExist)
+		}
 		var p Process
-		if err := decode(got[0], &p); err != nil || !p.Probes || p.Challenged {
+		if err := decode(got[0], &p); err != nil || !p.Probes {
 			return err
+		}
+		if p.Challenged {
+			return c.awaitChallenge(ctx, got[0].Mod)
 		}
 		p.Challenged = true
 		w := c.mark()
@@ -131,11 +139,18 @@ func (c *Catalog) Challenge(ctx context.Context, id atoll.UUID) error {
 			return fmt.Errorf("challenge process %v: %w", id, err)
 		}
 		if ok {
-			c.await(ctx, res.Rev)
-			return nil
+			return c.awaitChallenge(ctx, res.Rev)
 		}
 	}
 	return fmt.Errorf("challenge process %v: %w", id, atoll.ErrConflict)
+}
+
+func (c *Catalog) awaitChallenge(ctx context.Context, rev int64) error {
+	c.await(ctx, rev)
+	if c.State().Rev < rev {
+		return fmt.Errorf("wait for the watch to show a challenge: %w", atoll.ErrTimeout)
+	}
+	return nil
 }
 
 // confirm returns nil if the process's record stood unchallenged at some moment during the call,

@@ -127,3 +127,31 @@ func TestRestartWaitsOnlyForMounts(t *testing.T) {
 		})
 	}
 }
+
+// A server whose watch reconnects after the restart of a controller must not take that restart for a broken link.
+func TestChallengeFailsWhileStateIsStale(t *testing.T) {
+	for name, before := range map[string]func(*Catalog, context.Context, atoll.UUID) error{
+		"ended":      (*Catalog).EndSession,
+		"challenged": (*Catalog).Challenge,
+		"unnoticed":  func(*Catalog, context.Context, atoll.UUID) error { return nil },
+	} {
+		withTakeover(t, KindVolume, func(x takeover) {
+			late := openCatalog(x.T, silentWatch{x.store.Client("late")})
+			defer late.Close()
+			x.cut()
+			if err := before(x.cat, x.Context(), x.primary.ID()); err != nil {
+				x.Fatal(err)
+			}
+			if err := late.Challenge(x.Context(), x.primary.ID()); err == nil {
+				x.Errorf("%s: a dead process seems to have answered its challenge", name)
+			}
+		})
+	}
+}
+
+// silentWatch is a store whose watches bring no changes.
+type silentWatch struct{ KV }
+
+func (s silentWatch) Watch(ctx context.Context, _ string, rev int64) <-chan kv.WatchBatch {
+	return s.KV.Watch(ctx, "unused/", rev)
+}
