@@ -164,7 +164,7 @@ func (s *responder) checkpoint(dirty bool) (*ticket, error) {
 // checkpoint asks the relay's server for a checkpoint.
 func (r *relay) checkpoint(dirty bool) (*ticket, error) {
 	select {
-	case <-r.begun:
+	case <-r.begun: // An earlier write could fail, and close the connection before a refusal is read.
 	case <-r.ended:
 	}
 	if r.stopping.Load() { // The server may not read it, and reset the connection.

@@ -78,7 +78,8 @@ func sendWithin(conn net.Conn, p []byte, limit time.Duration) error {
 func Relay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	m, err := Replace(dir, o, func(dir string, o Options) (*Mount, error) { return startRelay(conn, dir, o) })
 	if err != nil {
-		return nil, errors.Join(err, conn.Close())
+		_ = conn.Close() // The relay may have closed it already.
+		return nil, err
 	}
 	return m, nil
 }
@@ -95,7 +96,7 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	if o.Exclusive {
 		m.mirror = newMirror(dir)
 	}
-	m.relay(conn, &ticket{Lease: o.Exclusive})
+	r := m.relay(conn, &ticket{Lease: o.Exclusive})
 	asked := make(chan struct{})
 	m.wg.Go(func() {
 		askOnce(dir)
@@ -109,14 +110,15 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	m.tune() // INIT has lowered the read-ahead
 	m.resumable.Store(true)
 	m.awaitCheckpoint()
-	if isClosed(m.lost) && m.refusal != nil {
-		return nil, errors.Join(fmt.Errorf("mount %s: %w", cmp.Or(o.meant, dir), m.refusal), m.cut(), m.Abort())
+	if isClosed(r.ended) && !isClosed(r.begun) {
+		cause := cmp.Or(r.refusal, fmt.Errorf("the connection ended before the server answered: %w", atoll.ErrUnreachable))
+		return nil, errors.Join(fmt.Errorf("mount %s: %w", cmp.Or(o.meant, dir), cause), m.cut(), m.Abort())
 	}
 	return m, nil
 }
 
 // relay begins to carry the mount's messages. The ticket is empty unless the mount was paused.
-func (m *Mount) relay(conn net.Conn, t *ticket) {
+func (m *Mount) relay(conn net.Conn, t *ticket) *relay {
 	r := &relay{m: m, conn: conn, fence: m.fence, lease: t.Lease, files: newOpenFiles(t), stash: -1}
 	r.checkpoints, r.begun, r.ended = make(chan controlMessage, 1), make(chan struct{}), make(chan struct{})
 	if t.Init != nil {
@@ -157,6 +159,7 @@ func (m *Mount) relay(conn net.Conn, t *ticket) {
 			}
 		}
 	})
+	return r
 }
 
 // leave ends the connection of a mount that has ended.
@@ -207,8 +210,9 @@ type relay struct {
 	files *openFiles
 
 	checkpoints chan controlMessage // the server's answers
-	begun       chan struct{}       // closed when the server has got INIT or a ticket
+	begun       chan struct{}       // begun is closed when the server has accepted INIT or a ticket.
 	ended       chan struct{}       // closed when nothing is read from it any more
+	refusal     error               // refusal is why the primary has not admitted the mount. It is set before ended is closed.
 
 	news     sync.WaitGroup // notices that the kernel has not taken yet
 	helpers  sync.WaitGroup // goroutines for the server's control messages
@@ -226,7 +230,6 @@ func (r *relay) ask(p []byte) {
 		r.reply(p, unix.ENOTCONN, nil)
 	case opcode(p) == opInit: // in one piece: the mount can pause as soon as it can be used
 		_ = r.send(append(slices.Clip(p), controlMessage{Kind: kindHello, Leases: true}.request()...))
-		close(r.begun)
 	default:
 		r.trips.begin(p)
 		r.fresh.asked(p)
@@ -336,6 +339,9 @@ func (r *relay) answer() {
 			}
 			return nil
 		}
+		if !isClosed(r.begun) { // The first answer is that to INIT.
+			close(r.begun)
+		}
 		// The kernel refuses answers to requests that were interrupted, and news of what it
 		// does not know: neither matters.
 		r.sent.remove(requestID(p))
@@ -427,11 +433,11 @@ func (r *relay) control(p []byte) error {
 	case c.Kind == kindCheckpoint:
 		r.offer(c)
 	case c.Kind == kindRefused: // Only an exclusive mount, this or another, makes a primary refuse a new one.
-		r.m.refusal = fs.ErrExclusive
+		r.refusal = fs.ErrExclusive
 		if r.lease {
-			r.m.refusal = fs.ErrMounted
+			r.refusal = fs.ErrMounted
 		}
-		return r.m.refusal
+		return r.refusal
 	case c.Kind == kindParked:
 		r.ticket = c.Ticket
 		return io.EOF

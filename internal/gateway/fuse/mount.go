@@ -101,8 +101,6 @@ type Mount struct {
 	checkpointed    chan struct{} // closed after the first try
 	stopCheckpoints func()
 
-	refusal error // refusal is why the primary has not admitted a relay. It is set before lost is closed.
-
 	pauseOnce sync.Once
 	resumable atomic.Bool // it is set up, and nothing has gone wrong
 	giveUp    func()      // ends the requests that run, or the connection to the server
