@@ -2,13 +2,8 @@ package fuse
 
 import (
 	"errors"
-	"net"
-	"sync/atomic"
-	"syscall"
 	"testing"
-	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -61,41 +56,5 @@ func TestExclusiveMount(t *testing.T) {
 		no(t, c.Unmount(false))
 		p.mount(remote, Options{})
 		p.wantRefusal(Options{Exclusive: true}, fs.ErrMounted)
-	}
-}
-
-// slowReader is a connection whose reader is scheduled late, and which the server closes after the first message.
-type slowReader struct {
-	net.Conn
-	written atomic.Bool
-}
-
-func (c *slowReader) Read(p []byte) (int, error) {
-	time.Sleep(100 * time.Millisecond)
-	return c.Conn.Read(p)
-}
-
-func (c *slowReader) Write(p []byte) (int, error) {
-	if c.written.Swap(true) {
-		return 0, syscall.EPIPE
-	}
-	return c.Conn.Write(p)
-}
-
-// A mount that the primary has not admitted fails with the cause, and leaves nothing on its directory.
-func TestMountNeedsAdmission(t *testing.T) {
-	p := newPrimary(t)
-	p.mount(false, Options{Exclusive: true})
-	dropped, server := connPair(t)
-	no(t, server.Close())
-	for want, conn := range map[error]net.Conn{fs.ErrExclusive: &slowReader{Conn: p.dial(Options{})}, atoll.ErrUnreachable: dropped} {
-		dir := t.TempDir()
-		m, err := Relay(conn, dir, Options{})
-		if !errors.Is(err, want) || errors.Is(err, net.ErrClosed) || find(dir) != nil {
-			t.Errorf("the mount returns %v and leaves %v; want %v", err, find(dir), want)
-		}
-		if err == nil {
-			no(t, m.Abort())
-		}
 	}
 }

@@ -102,6 +102,12 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 		askOnce(dir)
 		close(asked)
 	})
+	err = r.awaitAdmission()
+	// Replace has removed the old mount, so even a dead one must stay: programs would write to the directory below.
+	coversOutage := o.fence != nil && o.meant == "" && errors.Is(err, atoll.ErrUnreachable)
+	if err != nil && !coversOutage {
+		return nil, errors.Join(fmt.Errorf("mount %s: %w", cmp.Or(o.meant, dir), err), m.cut(), m.Abort())
+	}
 	select {
 	case <-asked:
 	case <-m.lost:
@@ -110,11 +116,22 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	m.tune() // INIT has lowered the read-ahead
 	m.resumable.Store(true)
 	m.awaitCheckpoint()
-	if isClosed(r.ended) && !isClosed(r.begun) {
-		cause := cmp.Or(r.refusal, fmt.Errorf("the connection ended before the server answered: %w", atoll.ErrUnreachable))
-		return nil, errors.Join(fmt.Errorf("mount %s: %w", cmp.Or(o.meant, dir), cause), m.cut(), m.Abort())
-	}
 	return m, nil
+}
+
+// awaitAdmission waits for the server's answer to INIT. After an error the connection is closed.
+func (r *relay) awaitAdmission() error {
+	select {
+	case <-r.begun:
+	case <-r.ended:
+	case <-time.After(farStall):
+		_ = r.conn.Close()
+		return fmt.Errorf("the server has not answered in %v: %w", farStall, atoll.ErrUnreachable)
+	}
+	if isClosed(r.begun) {
+		return nil
+	}
+	return cmp.Or(r.refusal, fmt.Errorf("the connection ended before the server answered: %w", atoll.ErrUnreachable))
 }
 
 // relay begins to carry the mount's messages. The ticket is empty unless the mount was paused.

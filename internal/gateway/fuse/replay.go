@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"net"
+	"os"
 	"slices"
 	"unsafe"
 
@@ -332,14 +333,27 @@ func (s *recovery) finish(holds map[uint64]uint64) ([]uint64, error) {
 // remoteRecovery is the replayer at the other end of a relay's connection.
 type remoteRecovery struct{ conn net.Conn }
 
+// send writes a message. If the server has hung up on an earlier one, it returns the server's reason.
+func (c remoteRecovery) send(p []byte) error {
+	err := send(c.conn, p)
+	if err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		return unreachable(err)
+	}
+	last, reason := awaitControl(c.conn, kindResumed)
+	if last.Kind == kindRefused {
+		return reason
+	}
+	return unreachable(err)
+}
+
 func (c remoteRecovery) replay(request, answer []byte) ([]byte, error) {
 	p := make([]byte, requestHeader, requestHeader+len(answer)+len(request))
 	binary.NativeEndian.PutUint32(p, uint32(cap(p)))
 	binary.NativeEndian.PutUint32(p[4:], opReplay)
 	binary.NativeEndian.PutUint64(p[8:], controlID)
 	binary.NativeEndian.PutUint64(p[16:], uint64(len(answer)))
-	if err := send(c.conn, append(append(p, answer...), request...)); err != nil || len(answer) > 0 {
-		return nil, unreachable(err)
+	if err := c.send(append(append(p, answer...), request...)); err != nil || len(answer) > 0 {
+		return nil, err
 	}
 	m, err := awaitControl(c.conn, kindReplayed)
 	if err == nil && len(m.Answer) < replyHeader {
@@ -354,12 +368,12 @@ func (c remoteRecovery) finish(holds map[uint64]uint64) ([]uint64, error) {
 		for _, node := range nodes {
 			m.Holds[node] = holds[node]
 		}
-		if err := send(c.conn, m.request()); err != nil {
-			return nil, unreachable(err)
+		if err := c.send(m.request()); err != nil {
+			return nil, err
 		}
 	}
-	if err := send(c.conn, controlMessage{Kind: kindReplayed}.request()); err != nil {
-		return nil, unreachable(err)
+	if err := c.send(controlMessage{Kind: kindReplayed}.request()); err != nil {
+		return nil, err
 	}
 	m, err := awaitControl(c.conn, kindResumed)
 	return m.Locked, err

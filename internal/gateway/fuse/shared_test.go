@@ -17,7 +17,6 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -323,10 +322,6 @@ func TestGuestJournalIsScreened(t *testing.T) {
 			c.o.Owner = "bob"
 		}
 		err := c.reconnect()
-		if errors.Is(err, atoll.ErrUnreachable) { // The refusal arrived while the mount was sending.
-			<-c.over
-			err = c.reconnect()
-		}
 		if !errors.Is(err, ErrNotResumable) {
 			t.Errorf("with %s the recovery returns %v", what, err)
 		}
