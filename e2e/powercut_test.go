@@ -48,7 +48,14 @@ func rsyncCopy(t *testing.T, dir string) {
 
 // Acknowledged writes are on every replica after a power cut, also where one file's sync
 // does not cover another's direct writes.
-func TestPowerCut(t *testing.T) {
+func TestPowerCut(t *testing.T) { testPowerCuts(t, false) }
+
+func TestPowerCutExtended(t *testing.T) {
+	tiertest.Extended(t)
+	testPowerCuts(t, true)
+}
+
+func testPowerCuts(t *testing.T, long bool) {
 	t.Parallel()
 	needRoot(t)
 	ext4, xfs := []string{"mkfs.ext4", "-q", "-b", "4096", "-O", "encrypt"}, []string{"mkfs.xfs", "-q", "-m", "reflink=1"}
@@ -63,12 +70,9 @@ func TestPowerCut(t *testing.T) {
 		{name: "xfs after a reflink", mkfs: xfs, stopped: reflinkCopy, long: true},
 		{name: "xfs with a reflink while serving", mkfs: xfs, running: reflinkCopy},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			if c.long {
-				tiertest.Extended(t)
-			}
-			c.run(t)
-		})
+		if c.long == long {
+			t.Run(c.name, c.run)
+		}
 	}
 }
 

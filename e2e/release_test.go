@@ -187,13 +187,18 @@ func (s *stored) verify(when string) {
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
 	need(t, "redis-cli", "git")
-	for i, commit := range releases(t) {
+	testReleasedData(t, programOf(t, releases(t)[0]), false)
+}
+
+// The same holds for the later releases, which "make test" does not build.
+func TestReleasedDataLater(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	need(t, "redis-cli", "git")
+	for i, commit := range releases(t)[1:] {
 		t.Run(commit[:7], func(t *testing.T) {
-			if i > 0 { // "make test" builds only the first release.
-				tiertest.Extended(t)
-			}
 			t.Parallel()
-			testReleasedData(t, programOf(t, commit), i >= firstOfLevel6)
+			testReleasedData(t, programOf(t, commit), i+1 >= firstOfLevel6)
 		})
 	}
 }

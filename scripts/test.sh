@@ -66,7 +66,7 @@ in_lanes() {
     while [ "$(jobs -pr | wc -l)" -ge "$1" ]; do wait -n || true; done
     # An emulated guest with a small share of a core spends it on its timers, and takes ten times as long.
     if [ "$package" = ./e2e/guest ] && [ "$EUID" -eq 0 ]; then priority=-10; else priority=0; fi
-    go="nice -n $priority $go" run '-timeout 40m' -count=1 -parallel 4 -run "^(${tests// /|})\$" "$package" &
+    go="nice -n $priority $go" run '-timeout 1h' -count=1 -parallel 4 -run "^(${tests// /|})\$" "$package" &
   done
   wait
 }

@@ -92,9 +92,13 @@ func startCluster(t *testing.T) *cluster {
 	return c
 }
 
-// build compiles the program. It lists the sources so that "go test" does not reuse a result
-// after they have changed.
+// build compiles the program, unless ATOLL_BINARY names it. It lists the sources so that "go test" does not reuse
+// a result after they have changed.
 func build(t *testing.T, dir string) string {
+	given := os.Getenv("ATOLL_BINARY")
+	if given != "" {
+		return given
+	}
 	for _, tree := range []string{"../../cmd", "../../internal"} {
 		if err := filepath.WalkDir(tree, func(_ string, _ iofs.DirEntry, err error) error { return err }); err != nil {
 			t.Fatal(err)
