@@ -3,6 +3,8 @@ package pebblefs
 import (
 	"context"
 	"errors"
+	"runtime/debug"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,7 +54,6 @@ type upkeep struct {
 	warned   atomic.Int64                  // warned is when a background error was last logged, in Unix nanoseconds.
 
 	postponed atomic.Bool // Compactions are postponed (ingest.go).
-	failed    atomic.Bool // A compaction has failed, and Pebble is about to report that as a background error.
 	flushing  atomic.Bool // A memtable is being flushed, or will be again.
 
 	reclaim reclaimer
@@ -89,7 +90,6 @@ func (x *Index) listener() *pebble.EventListener {
 			} else if !errors.Is(info.Err, pebble.ErrCancelledCompaction) {
 				pause := min(retryMin<<min(u.failures.Add(1)-1, 8), retryMax)
 				u.retryAt.Store(time.Now().Add(pause).UnixNano())
-				u.failed.Store(true)
 				x.scheduler.pause()
 			}
 			u.wake()
@@ -100,11 +100,17 @@ func (x *Index) listener() *pebble.EventListener {
 				u.warned.Store(now)
 				x.failure.log.Warn("background work of the index failed; retrying", "err", err)
 			}
-			if !u.failed.Swap(false) { // Compactions have a pause of their own, which holds no lock.
+			if !calledByCompaction() { // Compactions have a pause of their own, which holds no lock.
 				_ = retry.Sleep(u.open, errorPause)
 			}
 		},
 	}
+}
+
+// calledByCompaction reports whether the background error that is being handled is a compaction's. Only the stack
+// tells: Pebble names no job, and jobs that open the same table at the same time get the same error value.
+func calledByCompaction() bool {
+	return strings.Contains(string(debug.Stack()), ".(*DB).handleCompactFailure(")
 }
 
 func (x *Index) startUpkeep() {

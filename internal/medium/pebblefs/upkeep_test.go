@@ -71,3 +71,18 @@ func TestFailedReadsAreRetriedSlowly(t *testing.T) {
 		})
 	}
 }
+
+// If another job's error were taken for the compaction's, the compaction would pause instead, under Pebble's lock.
+func TestFailedReadPausesBesideFailedCompaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		x, err := pebblefs.OpenIndexOn(vfs.NewMem(), pebblefs.IndexOptions{})
+		check(t, err)
+		events, begun := x.Listener(), time.Now()
+		events.CompactionEnd(pebble.CompactionInfo{Err: atoll.ErrUnavailable})
+		events.BackgroundError(atoll.ErrUnavailable)
+		if time.Since(begun) == 0 {
+			t.Error("the read is retried without a pause")
+		}
+		check(t, x.Close(t.Context()))
+	})
+}
