@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
+	"github.com/atollstore/atoll/internal/segment"
 	"github.com/atollstore/atoll/internal/stream"
 	"github.com/atollstore/atoll/internal/tiertest"
 	"github.com/atollstore/atoll/internal/wire"
@@ -284,6 +285,22 @@ func find(t *testing.T, o *mediumtest.Owner, id atoll.MediumID, edit func([]stre
 	return medium.Find(t.Context(), o.Nodes, id, 0, copies)
 }
 
+// batchEnd returns where the batch that holds a block ends. A node lists only whole batches.
+func batchEnd(t *testing.T, o *mediumtest.Owner, replica stream.Copy, block atoll.BlockNo) (end atoll.BlockNo) {
+	t.Helper()
+	node, err := o.Nodes.Node(replica.Node)
+	must(t, err)
+	for end <= block {
+		buf, err := node.Index(t.Context(), replica.Seg, end, 1)
+		must(t, err)
+		h, err := segment.ParseHeader(buf.Bytes())
+		must(t, err)
+		end = h.Next()
+		buf.Release()
+	}
+	return end
+}
+
 func TestRecordPrecedesFirstWrite(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		o := c.Owner("a")
@@ -293,7 +310,7 @@ func TestRecordPrecedesFirstWrite(t *testing.T) {
 		must(t, b.put(1, 1))
 		f, err := find(t, o, id, func(copies []stream.Copy) []stream.Copy {
 			for i := range copies { // The primary dies as soon as the write is acknowledged.
-				copies[i].Length = b.cur[1].at.Block() + 1
+				copies[i].Length = batchEnd(t, o, copies[i], b.cur[1].at.Block())
 			}
 			return copies
 		})
