@@ -57,6 +57,26 @@ func TestListingAfterOpen(t *testing.T) {
 	})
 }
 
+// A file that is gone already is no error of the disk, although the listing has not missed it yet.
+func TestDeleteLostFilesBeforeListing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := memDisk(t, 1)
+		n := openNode(t, d)
+		ids := writeSegments(t, n, maxDiskErrors+1)
+		must(t, n.Close())
+		for _, id := range ids[1:] {
+			must(t, d.Remove(segmentPath(id)))
+		}
+		d.Inject(host.Rule{Ops: host.OpList, Path: segmentsDir, Err: atoll.ErrIO})
+		n = openNode(t, d, listLater)
+		for _, id := range ids[1:] {
+			must(t, n.Delete(bg(), id, 1))
+		}
+		wantListed(t, n, ids[0])
+		must(t, n.Create(bg(), ids[1], 2, 4))
+	})
+}
+
 func TestStopEndsListing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := openNode(t, newHardDisk(t, 20*namesPerBlock, 0, true), listLater)

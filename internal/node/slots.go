@@ -200,10 +200,14 @@ func (s *slots) recycle(id atoll.SegmentID, st state, reuse bool) error {
 	wanted := reuse && !n.ballast.wantsRefill() && s.bytes()+st.size.Bytes() <= s.keep()
 	if !wanted || !s.patch(id, st) {
 		defer n.ballast.refill(st.size.Bytes())
-		return n.fs.Remove(segmentPath(id))
+		return n.removeFile(id)
 	}
 	path := s.name()
-	if err := n.fs.Rename(segmentPath(id), path); err != nil {
+	err := n.fs.Rename(segmentPath(id), path)
+	if errors.Is(err, atoll.ErrNotExist) {
+		return n.removeFile(id) // It may be the directory of slots that is missing.
+	}
+	if err != nil {
 		return err
 	}
 	n.mu.Lock()
@@ -211,6 +215,15 @@ func (s *slots) recycle(id atoll.SegmentID, st state, reuse bool) error {
 	n.mu.Unlock()
 	s.add(path, st.size)
 	return nil
+}
+
+// removeFile removes a segment's file. Before the listing (S10), the node may not know that the file is lost.
+func (n *Node) removeFile(id atoll.SegmentID) error {
+	err := n.fs.Remove(segmentPath(id))
+	if errors.Is(err, atoll.ErrNotExist) {
+		return nil
+	}
+	return err
 }
 
 // patch sees to it that every block of a deleted segment's file has been
