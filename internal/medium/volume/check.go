@@ -3,6 +3,7 @@ package volume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -166,6 +167,18 @@ func (v *Volume) verifyBeyond(ctx context.Context, p *medium.Version, buf []byte
 // and backups, and compares them with one another and with the medium's counts.
 // What it finds wrong is ErrCorrupt.
 func (v *Volume) Check(ctx context.Context) error {
+	for attempt := 1; ; attempt++ {
+		err := v.checkOnce(ctx)
+		if attempt == checkAttempts || !errors.Is(err, errUncertain) {
+			return err
+		}
+	}
+}
+
+// checkAttempts is how often a check begins while failed writes interrupt it.
+const checkAttempts = 3
+
+func (v *Volume) checkOnce(ctx context.Context) error {
 	if err := v.check("check", 0, 0, false); err != nil {
 		return err
 	}
@@ -221,8 +234,11 @@ func (c *checker) releaseWrites() {
 }
 
 // step holds writes up again once they need a checkpoint, which cannot run meanwhile: to free the map's memory,
-// or the blocks that they have overwritten.
+// or the blocks that they have overwritten. It ends the check once reads need a checkpoint (V11).
 func (c *checker) step(ctx context.Context) error {
+	if c.v.uncertain.some.Load() {
+		return errUncertain
+	}
 	needSpace := c.v.reclaim.urgent.Load() != 0 && c.v.checkpointDue()
 	if c.holdsWrites || !needSpace && !c.v.pages.crowded() {
 		return ctx.Err()

@@ -2,6 +2,7 @@ package volume
 
 import (
 	"bytes"
+	"context"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -91,5 +92,33 @@ func TestOverwritesWaitForLongCheckOnFullDisks(t *testing.T) {
 		}
 		no(t, <-checked)
 		no(t, err)
+	})
+}
+
+// Only a checkpoint makes the pages of a failed write readable again, so a check lets one pass.
+func TestFailedWriteInterruptsLongCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var slow atomic.Bool
+		d := &doubtTest{t: t, s: newMemStore(histSize, 1)}
+		d.v = mustOpen(t, observedRoots{d.s, func() {
+			if slow.Load() {
+				time.Sleep(time.Second)
+			}
+		}}, d.o)
+		defer d.v.Abort()
+		for range 50 {
+			writeAndSnapshot(t, d.v, 1)
+		}
+
+		slow.Store(true)
+		checked := make(chan error, 1)
+		go func() { checked <- d.v.Check(t.Context()) }()
+		time.Sleep(5 * time.Second)
+		d.abandon("expired", func(ctx context.Context) error { return d.write(ctx, 1, 7) })
+		err := d.v.Read(t.Context(), make([]byte, atoll.BlockSize), atoll.BlockSize)
+		if err != nil || len(checked) > 0 {
+			t.Errorf("the read has waited for the check: %v", err)
+		}
+		no(t, <-checked)
 	})
 }
