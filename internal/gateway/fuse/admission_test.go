@@ -61,6 +61,24 @@ func TestUnansweredRemountStays(t *testing.T) {
 	no(t, errors.Join(m.Cut(), m.Abort()))
 }
 
+// Without a temporary directory, root too removes the old mount first.
+func TestUnansweredRemountStaysWithoutTempDir(t *testing.T) {
+	newVolume(t) // It skips the test on a machine without FUSE.
+	dir := t.TempDir()
+	t.Setenv("TMPDIR", t.TempDir()+"/absent")
+	t.Cleanup(func() { no(t, Clear(dir)) })
+	for _, o := range []Options{{Uncovered: &UncoveredError{fence: newFence()}}, {}} {
+		conn, server := connPair(t)
+		no(t, server.Close())
+		m, err := Relay(conn, dir, o)
+		no(t, err)
+		no(t, m.Cut())
+		if find(dir) == nil {
+			t.Fatal("the mount has left the directory")
+		}
+	}
+}
+
 // A replay whose write fails reports the refusal that the server sent before it hung up. Other messages are no refusal.
 func TestReplayReportsRefusal(t *testing.T) {
 	for kind, want := range map[string]error{kindRefused: ErrNotResumable, kindPing: atoll.ErrUnreachable} {

@@ -39,15 +39,7 @@ func Replace(dir string, o Options, mount func(dir string, o Options) (*Mount, e
 		return mount(dir, o)
 	}
 	if os.Getuid() != 0 { // only root can move a mount
-		o.fence = newFence()
-		if err := o.fence.around(dir, func() error { return Clear(dir) }); err != nil {
-			return nil, err
-		}
-		m, err := mount(dir, o)
-		if err != nil {
-			err = &UncoveredError{err, o.fence}
-		}
-		return m, err
+		return clearAndMount(dir, o, mount)
 	}
 	private, err := os.MkdirTemp("", "atoll-mount-")
 	aside := filepath.Join(private, "m")
@@ -56,10 +48,7 @@ func Replace(dir string, o Options, mount func(dir string, o Options) (*Mount, e
 		err = os.Mkdir(aside, 0o700)
 	}
 	if err != nil { // better that moment than no mount
-		if err := Clear(dir); err != nil {
-			return nil, err
-		}
-		return mount(dir, o)
+		return clearAndMount(dir, o, mount)
 	}
 	o.meant, o.fence = dir, newFence()
 	m, err := mount(aside, o)
@@ -83,6 +72,19 @@ func Replace(dir string, o Options, mount func(dir string, o Options) (*Mount, e
 		return nil, errors.Join(fmt.Errorf("unmount %s: %w", aside, err), m.Abort())
 	}
 	return m, nil
+}
+
+// clearAndMount removes the old mount before it makes the new one.
+func clearAndMount(dir string, o Options, mount func(dir string, o Options) (*Mount, error)) (*Mount, error) {
+	o.fence = newFence()
+	if err := o.fence.around(dir, func() error { return Clear(dir) }); err != nil {
+		return nil, err
+	}
+	m, err := mount(dir, o)
+	if err != nil {
+		err = &UncoveredError{err, o.fence}
+	}
+	return m, err
 }
 
 // swap has a mount show on another directory, too, in the place of the one that is there.
