@@ -22,7 +22,8 @@ import (
 // moveWait is how long a handover waits for calls that use the medium.
 const moveWait = 3 * time.Second
 
-// HandOver closes a medium, if it is open, and names successor as its next primary.
+// HandOver closes a medium, if it is open, and names successor as its next primary. If someone else
+// is closing the medium, it waits for that instead.
 func (v *Set) HandOver(ctx context.Context, rec catalog.Medium, successor atoll.UUID, force bool) error {
 	v.mu.Lock()
 	o := v.mu.open[rec.ID]
@@ -39,20 +40,33 @@ func (v *Set) HandOver(ctx context.Context, rec catalog.Medium, successor atoll.
 	if !o.usable() {
 		return nil
 	}
+	err := v.removeFor(ctx, o, successor, force)
+	if err == nil {
+		return v.end(o)
+	}
+	if v.Lookup(o.id) == o {
+		return err
+	}
+	select {
+	case <-o.ended:
+		return nil
+	case <-ctx.Done():
+		return err
+	}
+}
+
+// removeFor takes a medium out of the set for its successor, once its users can follow.
+func (v *Set) removeFor(ctx context.Context, o *Handle, successor atoll.UUID, force bool) error {
 	if err := v.leaveQuietly(ctx, o, force, func() {}); err != nil {
 		return err
 	}
 	if err := o.volume.Checkpoint(ctx); err != nil { // This shortens the time that clients wait.
 		return err
 	}
-	err := v.leaveQuietly(ctx, o, force, func() {
+	return v.leaveQuietly(ctx, o, force, func() {
 		o.successor = successor
 		v.remove(o)
 	})
-	if err != nil {
-		return err
-	}
-	return v.end(o)
 }
 
 // leaveQuietly runs fn, with v.mu held, once all users of a medium can follow a handover.

@@ -35,18 +35,49 @@ func (rt *Router) OwnerOf(ctx context.Context, id atoll.MediumID) (*Remote, erro
 	return &Remote{Client: c, Process: *p, router: rt}, err
 }
 
+// WithPrimary runs call with the result of Owner. A server refuses a call that arrives during a handover
+// as busy, so WithPrimary repeats such a call if the primary has changed.
+func WithPrimary[R any](ctx context.Context, rt *Router, id atoll.MediumID, call func(*Remote) (*R, error)) (*R, error) {
+	primary, err := rt.Owner(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	for races := 0; ; races++ {
+		out, err := call(primary)
+		if !errors.Is(err, atoll.ErrBusy) || races == maxRaces {
+			return out, err
+		}
+		next, lookupErr := rt.Owner(ctx, id)
+		if lookupErr != nil || sameServer(primary, next) {
+			return out, err
+		}
+		primary = next
+	}
+}
+
+// sameServer compares two results of Owner.
+func sameServer(a, b *Remote) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Process.ID == b.Process.ID
+}
+
 // Forward sends a call to the medium's primary. done is false if this server must answer the call itself, as
 // when the primary turns out to be dead.
 func Forward[R, Q any](ctx context.Context, rt *Router, rec catalog.Medium, procedure string, q *Q) (r *R, done bool, err error) {
 	n, err := rt.Owner(ctx, rec.ID)
-	if err != nil || n == nil {
-		return nil, err != nil, err
+	if err != nil {
+		return nil, true, err
 	}
 	return PassTo[R](ctx, rt, n, rec, procedure, q)
 }
 
-// PassTo is like Forward, but sends the call to the given server.
+// PassTo is like Forward, but sends the call to the given server. That is nil for this one.
 func PassTo[R, Q any](ctx context.Context, rt *Router, n *Remote, rec catalog.Medium, procedure string, q *Q) (r *R, done bool, err error) {
+	if n == nil {
+		return nil, false, nil
+	}
 	release, err := rt.peers.Pace(ctx)
 	if err != nil {
 		return nil, true, err

@@ -29,18 +29,20 @@ func atPrimary[Q, R any](ctx context.Context, b *Backend, q *Q, local func(conte
 		return nil, err
 	}
 	api.NoteKind(ctx, rec.Name, string(rec.Kind))
-	out, done, err := route.Forward[R](ctx, b.router, rec, row.procedure, q)
-	if done && member.Unreached(err) && row.anywhere != nil && row.anywhere(q) {
-		b.log.Debug("owner of a volume not asked", "medium", rec.ID, "err", err)
-		done = false
-	}
-	if done {
+	return route.WithPrimary(ctx, b.router, rec.ID, func(primary *route.Remote) (*R, error) {
+		out, done, err := route.PassTo[R](ctx, b.router, primary, rec, row.procedure, q)
+		if done && member.Unreached(err) && row.anywhere != nil && row.anywhere(q) {
+			b.log.Debug("owner of a volume not asked", "medium", rec.ID, "err", err)
+			done = false
+		}
+		if done {
+			return out, err
+		}
+		if out, err = local(ctx, rec, q); rec.Kind != catalog.KindVolume {
+			err = naming.Named(err, rec) // The layers below call every medium a volume.
+		}
 		return out, err
-	}
-	if out, err = local(ctx, rec, q); rec.Kind != catalog.KindVolume {
-		err = naming.Named(err, rec) // The layers below call every medium a volume.
-	}
-	return out, err
+	})
 }
 
 // Volume implements api.Backend.

@@ -131,10 +131,17 @@ func (b *Backend) CreateVersion(ctx context.Context, r *atollv1.CreateVersionReq
 	if len(parts) > 1 {
 		return b.createApart(ctx, parts, recs, r)
 	}
-	if n := parts[0].owner; n != nil {
-		if out, done, err := route.PassTo[atollv1.CreateVersionResponse](ctx, b.router, n, recs[0], atollv1connect.VersionServiceCreateVersionProcedure, r); done {
-			return out, err
-		}
+	// A part lists first the media that have a primary.
+	first := slices.IndexFunc(recs, func(m catalog.Medium) bool { return m.Name == parts[0].names[0] })
+	return route.WithPrimary(ctx, b.router, recs[first].ID, func(primary *route.Remote) (*atollv1.CreateVersionResponse, error) {
+		return b.createAt(ctx, primary, recs, r)
+	})
+}
+
+// createAt makes versions of media that share a primary, which is nil for this server.
+func (b *Backend) createAt(ctx context.Context, primary *route.Remote, recs []catalog.Medium, r *atollv1.CreateVersionRequest) (*atollv1.CreateVersionResponse, error) {
+	if out, done, err := route.PassTo[atollv1.CreateVersionResponse](ctx, b.router, primary, recs[0], atollv1connect.VersionServiceCreateVersionProcedure, r); done {
+		return out, err
 	}
 	out, err := b.createVersions(ctx, recs, r, "", nil)
 	if err != nil {
