@@ -401,10 +401,14 @@ func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 			i.noted(ctx, req, nil, err)
 			return nil, i.failure(err)
 		}
-		resp, err := next(ctx, req)
-		if err == nil {
-			err = i.rights.Conceal(ctx, who, resp.Any())
-		}
+		var resp connect.AnyResponse
+		err := callWithVisibleCursor(req.Any(), func() (_ any, err error) {
+			resp, err = next(ctx, req)
+			if err != nil {
+				return nil, err
+			}
+			return resp.Any(), i.rights.Conceal(ctx, who, resp.Any())
+		})
 		if err != nil {
 			return nil, i.failure(err)
 		}

@@ -284,3 +284,45 @@ func (x team) wantViewersCalls(want string) {
 		x.t.Errorf("a viewer may call %s, want %s", allowed, want)
 	}
 }
+
+// A user who lists in small pages gets each visible name once, and no other as a cursor.
+func TestCursorsHideNames(t *testing.T) {
+	withTeam(t, func(t *testing.T, x team) {
+		for _, name := range []string{"za-secret", "zb", "zc", "zd-secret", "ze", "zf/g", "zh-secret"} {
+			x.create("db", name, "alice")
+			if !strings.Contains(name, "secret") {
+				x.grant(name, "read")
+			}
+		}
+		for want, page := range map[string]func(after string) ([]string, string){
+			"zb zc ze zf/g": func(after string) (names []string, next string) {
+				r, err := x.bob.Volumes.ListVolumes(t.Context(), &atollv1.ListVolumesRequest{Kind: "all", After: after, Limit: 1})
+				noError(t, err)
+				for _, v := range r.Volumes {
+					names = append(names, v.Name)
+				}
+				return names, r.Next
+			},
+			"zb zc ze zf": func(after string) (names []string, next string) {
+				r, err := x.bob.Names.ListDirectory(t.Context(), &atollv1.ListDirectoryRequest{After: after, Limit: 1})
+				noError(t, err)
+				for _, e := range r.Entries {
+					names = append(names, e.Path)
+				}
+				return names, r.Next
+			},
+		} {
+			var all []string
+			for after := "z"; after != "" && len(all) < 10; {
+				names, next := page(after)
+				if len(names) > 1 || strings.Contains(next, "secret") {
+					t.Errorf("the page after %q has %q and the cursor %q", after, names, next)
+				}
+				all, after = append(all, names...), next
+			}
+			if got := strings.Join(all, " "); got != want {
+				t.Errorf("Bob lists %q, want %q", got, want)
+			}
+		}
+	})
+}
