@@ -144,6 +144,8 @@ func TestVerbs(t *testing.T) {
 		t.Run("files", func(t *testing.T) { checkFileVerbs(shell{t}) })
 		t.Run("as a user", func(t *testing.T) { checkAsUser(shell{t}) })
 		t.Run("superseded", func(t *testing.T) { checkSuperseded(shell{t}) })
+		t.Run("snapshot", func(t *testing.T) { checkSnapshot(shell{t}) })
+		t.Run("bucket rm", func(t *testing.T) { checkBucketRemoval(shell{t}) })
 		return 0
 	})
 	if code != 0 {
@@ -156,7 +158,8 @@ func checkMeaning(s shell, k testKind, prefix, name string) {
 	do := func(format string, args ...any) string { return prefix + " " + fmt.Sprintf(format, args...) }
 	s.create(k, name)
 	s.prints(k.changed, "%s", do("changes %s@v1", name))
-	s.run("%s", do("backup %s@v2", name))
+	s.run("%s", do("snapshot %s@v2", name))
+	s.exits(client.ExitExists, "%s", do("backup %s@v2", name))
 	s.prints(k.changed, "%s", do("changes %s@v1 --to v2", name))
 	if out := s.run("%s", do("changes %s", name)); out != "" {
 		s.Errorf("changes since the last version: %s", out)
@@ -434,7 +437,7 @@ func TestVerbsAreTheSame(t *testing.T) {
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) { flags[f.Name] = true })
 		return flags
 	}
-	for _, verb := range strings.Fields("info du mv rm set quota check backup versions changes restore release protect unprotect schedule clone children flatten") {
+	for _, verb := range strings.Fields("info du mv rm set quota check snapshot versions changes restore release protect unprotect schedule clone children flatten") {
 		common := flagsOf("db", verb)
 		for _, path := range [][]string{{verb}, {"volume", verb}, {"fs", verb}} {
 			have := flagsOf(path...)
@@ -453,7 +456,7 @@ func TestHelpFitsOneScreen(t *testing.T) {
 	if lines := strings.Count(help, "\n"); lines > 23 || help != printed(t) || help != printed(t, "help") { // The prompt takes the 24th line.
 		t.Errorf("%d lines:\n%s", lines, help)
 	}
-	if n := strings.Count(help, "\n  "); n != 12 {
+	if n := strings.Count(help, "\n  "); n != 13 {
 		t.Errorf("%d commands:\n%s", n, help)
 	}
 	all := printed(t, "help", "commands")

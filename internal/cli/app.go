@@ -31,11 +31,12 @@ type App struct {
 func New(app *App, version string) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "atoll",
-		Short: "Distributed storage for volumes, file systems and databases",
+		Short: "Distributed storage for volumes, file systems, S3 buckets and databases",
 		Long: `Atoll stores block volumes, file systems and Redis databases (together: media)
-on replicated storage nodes, with snapshots (versions) and clones. One binary is
-both server and client. Start with "atoll demo", or run "atoll server" and then
-"atoll volume create", "atoll fs create" or "redis-cli -p 6380".`,
+on replicated storage nodes, with snapshots (versions) and clones. A file system
+can also be an S3 bucket. One binary is both server and client. Start with
+"atoll demo", or run "atoll server" and then "atoll volume create",
+"atoll fs create" or "redis-cli -p 6380".`,
 		Version:       version,
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -65,6 +66,7 @@ both server and client. Start with "atoll demo", or run "atoll server" and then
 	root.AddCommand(app.mediaCommands()...)
 	root.AddCommand(app.mountCommands()...)
 	root.AddCommand(app.pythonCommand(), app.manCommand(), app.versionCommand())
+	addSynonyms(root)
 	addOverview(root)
 	fit(root)
 	return root
@@ -143,15 +145,7 @@ func strict(c *cobra.Command) {
 			if len(args) == 0 {
 				return c.Help()
 			}
-			text := fmt.Sprintf("unknown command %q for %q", args[0], c.CommandPath())
-			if top, _, err := c.Root().Find(args[:1]); err == nil && top.HasParent() && !top.Hidden {
-				text += fmt.Sprintf("; did you mean %q?", top.CommandPath())
-			} else if s := c.SuggestionsFor(args[0]); len(s) > 0 {
-				text += fmt.Sprintf("; did you mean %q?", s[0])
-			} else if list, _, err := c.Find([]string{"ls"}); err == nil && list != c && c.HasParent() {
-				text += fmt.Sprintf("; to list: %q", list.CommandPath())
-			}
-			return client.UsageError{Err: errors.New(text)}
+			return client.Usagef("unknown command %q for %q; %s", args[0], c.CommandPath(), suggestion(c, args[0]))
 		}
 	}
 }

@@ -50,7 +50,7 @@ S3 cannot open it or its later versions.`,
 		Args: exactArgs(1, "a file system"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := api.CheckBucketName(args[0]); err != nil {
-				return api.WithHint(err, `"atoll rename" gives the file system another name`)
+				return api.WithHint(err, `"atoll mv" gives the file system another name`)
 			}
 			return a.setBucket(cmd, args[0], api.BucketOn, "file system %s is now a bucket\n")
 		},
@@ -64,6 +64,31 @@ func (a *App) bucketDisable() *cobra.Command {
 		Args:  exactArgs(1, "a bucket"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.setBucket(cmd, args[0], "", "file system %s is no longer a bucket\n")
+		},
+	}
+}
+
+func (a *App) bucketRemove() *cobra.Command {
+	return &cobra.Command{
+		Use:   "rm NAME",
+		Short: "Move a bucket, with its objects and versions, to the trash",
+		Args:  exactArgs(1, "a bucket"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+				v, err := c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: args[0]})
+				if err != nil {
+					return kindFS.rewordMissing(err, args)
+				}
+				if v.Name != args[0] || v.Properties[api.BucketProperty] != api.BucketOn {
+					return fmt.Errorf("%q is not a bucket: %w", args[0], atoll.ErrInvalid)
+				}
+				req := &atollv1.DeleteVolumeRequest{Name: v.Name}
+				r, err := c.Volumes.DeleteVolume(ctx, req)
+				if err != nil {
+					return err
+				}
+				return a.Show(r, func() { a.removed(req, r) })
+			})
 		},
 	}
 }
@@ -95,10 +120,9 @@ func bucketsNeedNewerServer(err error) error {
 
 func (a *App) bucketList() *cobra.Command {
 	return &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List buckets",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List buckets",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				all, err := listMedia(ctx, c, kindFS.word)
@@ -111,7 +135,7 @@ func (a *App) bucketList() *cobra.Command {
 					}
 					hidden := strings.Contains(v.Name, "/") || strings.Contains(v.Name, api.BucketVersionSeparator)
 					if hidden { // It was moved, cloned or restored to that name.
-						a.Hint(`S3 cannot address %s; "atoll rename" gives it another name`, client.Printable(v.Name))
+						a.Hint(`S3 cannot address %s; "atoll mv" gives it another name`, client.Printable(v.Name))
 					}
 					return hidden
 				})

@@ -23,10 +23,9 @@ func (a *App) certificateCommand() *cobra.Command {
 		GroupID: "run",
 	}
 	cmd.AddCommand(&cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List the certificates of servers and users",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List the certificates of servers and users",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Members.ListCertificates(ctx, &atollv1.ListCertificatesRequest{})
@@ -38,8 +37,9 @@ func (a *App) certificateCommand() *cobra.Command {
 		},
 	})
 	revoke := &cobra.Command{
-		Use:   "revoke SERVER|user/NAME",
-		Short: "Revoke all certificates of a server or user",
+		Use:     "revoke SERVER|user/NAME",
+		Aliases: []string{"rm"},
+		Short:   "Revoke all certificates of a server or user",
 		Long: `Revoke all certificates of a server or user. Every server closes the connections
 that used them and refuses new ones. Use it when a machine, disk or key was
 stolen or decommissioned.

@@ -53,6 +53,7 @@ webhook is a URL that gets each problem when it begins and ends. With the value
 		},
 	}, {
 		Use:     "unset SETTING",
+		Aliases: []string{"rm"},
 		Short:   "Let each server use its own value of a setting again",
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll config unset log-level",

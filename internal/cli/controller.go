@@ -26,10 +26,9 @@ name, API address or ID.`,
 		return client.ShowList(&a.App, r, r.Controllers, func() { a.printControllers(r.Controllers) })
 	}
 	cmd.AddCommand(&cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List the controllers",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List the controllers",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Members.ListControllers(ctx, &atollv1.ListControllersRequest{})

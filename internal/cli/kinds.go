@@ -133,10 +133,9 @@ func spaced(s string) string {
 func (a *App) kindList(k kind) *cobra.Command {
 	var long bool
 	cmd := &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List " + k.plural,
-		Args:    exactArgs(0, "nothing"),
+		Use:   "ls",
+		Short: "List " + k.plural,
+		Args:  exactArgs(0, "nothing"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				all, err := listMedia(ctx, c, k.word)

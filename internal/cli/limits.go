@@ -213,10 +213,9 @@ func (a *App) volumeMeta() *cobra.Command {
 
 func (a *App) metaList() *cobra.Command {
 	return &cobra.Command{
-		Use:     "ls NAME",
-		Aliases: []string{"list"},
-		Short:   "List keys and values",
-		Args:    exactArgs(1, "a volume's name"),
+		Use:   "ls NAME",
+		Short: "List keys and values",
+		Args:  exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			v, err := a.Volume(cmd, args[0], false)
 			if err != nil {
@@ -282,10 +281,9 @@ func (a *App) metaSet() *cobra.Command {
 
 func (a *App) metaRemove() *cobra.Command {
 	return &cobra.Command{
-		Use:     "rm NAME KEY",
-		Aliases: []string{"remove"},
-		Short:   "Remove a key",
-		Args:    exactArgs(2, "a volume's name and a key"),
+		Use:   "rm NAME KEY",
+		Short: "Remove a key",
+		Args:  exactArgs(2, "a volume's name and a key"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			v, err := a.Volume(cmd, args[0], false)
 			if err != nil {

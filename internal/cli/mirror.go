@@ -276,9 +276,8 @@ fetch what the source has changed since the last snapshot that both have.`,
 
 func (a *App) mirrorRemove() *cobra.Command {
 	return &cobra.Command{
-		Use:     "rm MIRROR",
-		Aliases: []string{"remove"},
-		Short:   "End a mirror; its media stay, and become writable",
+		Use:   "rm MIRROR",
+		Short: "End a mirror; its media stay, and become writable",
 		Long: `End this cluster's side of a mirror. A follower's media become writable at its
 current snapshot, or go to the trash if it has none yet. A follower also ends
 the source's side, if it can reach it.`,

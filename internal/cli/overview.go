@@ -36,14 +36,14 @@ func overview(root *cobra.Command) string {
 			}
 		}
 	}
-	b.WriteString(`Atoll stores block volumes, file systems and Redis databases (together: media)
+	b.WriteString(`Atoll stores block volumes, file systems, S3 buckets and Redis databases (media)
 on replicated disks, with snapshots (versions) and clones. Try: atoll demo
 
 Usage: atoll COMMAND [NAME[@VERSION]] [flags]
 `)
-	list("server", "status", "volume", "fs", "db")
+	list("server", "status", "volume", "fs", "db", "s3")
 	b.WriteString("\nFor a medium of any kind:\n")
-	list("ls", "info", "backup", "versions", "restore", "clone", "rm")
+	list("ls", "info", "snapshot", "versions", "restore", "clone", "rm")
 	b.WriteString(`
 atoll help commands    the rest (cp, mount, remote, node, user, ...) and flags
 atoll COMMAND --help   details and examples

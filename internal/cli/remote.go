@@ -219,10 +219,9 @@ func (a *App) listRemotes(cmd *cobra.Command, show func(*atollv1.ListRemotesResp
 
 func (a *App) remoteList() *cobra.Command {
 	return &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List the remotes",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List the remotes",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.listRemotes(cmd, func(r *atollv1.ListRemotesResponse) error {
 				r.Media = nil
@@ -370,7 +369,6 @@ func (a *App) remoteRemove() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:               "rm REMOTE",
-		Aliases:           []string{"remove"},
 		Short:             "Remove a remote's definition; its copies stay in the store",
 		Args:              exactArgs(1, "a remote"),
 		ValidArgsFunction: a.completeRemote(false),

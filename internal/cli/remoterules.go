@@ -171,7 +171,6 @@ func (a *App) ruleUpdate(verb, short string, q *atollv1.UpdateRemoteRuleRequest)
 func (a *App) ruleRemove() *cobra.Command {
 	return &cobra.Command{
 		Use:               "rm RULE",
-		Aliases:           []string{"remove"},
 		Short:             "Remove a rule; its copies stay",
 		Args:              exactArgs(1, "a rule"),
 		ValidArgsFunction: a.completeRule,
@@ -189,10 +188,9 @@ func (a *App) ruleRemove() *cobra.Command {
 
 func (a *App) ruleList() *cobra.Command {
 	return &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List the rules, and the media that are not protected",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List the rules, and the media that are not protected",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				r, err := c.Remotes.ListRemoteRules(ctx, &atollv1.ListRemoteRulesRequest{})

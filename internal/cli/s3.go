@@ -26,8 +26,8 @@ so mounts and WebDAV see the same files. A client needs an access key.`,
 	}
 	key := &cobra.Command{Use: "key", Short: "Create, list and revoke access keys"}
 	key.AddCommand(a.s3KeyCreate(), a.s3KeyList(), a.s3KeyRevoke())
-	bucket := &cobra.Command{Use: "bucket", Short: "Create and list buckets, and serve file systems as buckets"}
-	bucket.AddCommand(a.bucketCreate(), a.bucketList(), a.bucketEnable(), a.bucketDisable())
+	bucket := &cobra.Command{Use: "bucket", Short: "Manage buckets, and serve file systems as buckets"}
+	bucket.AddCommand(a.bucketCreate(), a.bucketList(), a.bucketRemove(), a.bucketEnable(), a.bucketDisable())
 	cmd.AddCommand(key, bucket)
 	return cmd
 }
@@ -105,10 +105,9 @@ func keyScope(k *atollv1.AccessKey) string {
 
 func (a *App) s3KeyList() *cobra.Command {
 	return &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List access keys, without their secrets",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List access keys, without their secrets",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.S3.ListAccessKeys(ctx, &atollv1.ListAccessKeysRequest{})

@@ -270,7 +270,6 @@ func (a *App) nodeCommand() *cobra.Command {
 	cmd.AddCommand(append(a.nodeVerbs(), a.nodeInfo(), a.nodeSet())...)
 	cmd.AddCommand(&cobra.Command{
 		Use:     "ls",
-		Aliases: []string{"list"},
 		Short:   "List the storage nodes",
 		Args:    cobra.NoArgs,
 		Example: "  atoll node ls\n  atoll node ls -o jsonl | jq 'select(.up|not)'",
@@ -373,9 +372,10 @@ func (a *App) configCommand() *cobra.Command {
 	var origin bool
 	cmd := &cobra.Command{Use: "config", Short: "Show a server's settings, or change some at all servers", GroupID: "look"}
 	show := &cobra.Command{
-		Use:   "show",
-		Short: "Show the running server's settings",
-		Args:  cobra.NoArgs,
+		Use:     "show",
+		Aliases: []string{"ls"},
+		Short:   "Show the running server's settings",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Cluster.GetConfig(ctx, &atollv1.GetConfigRequest{})
@@ -432,10 +432,9 @@ func (a *App) tokenCommand() *cobra.Command {
 	}
 	client.DurationVar(create.Flags(), &ttl, "ttl", time.Hour, "how long the token is valid, at most 24h")
 	cmd.AddCommand(create, &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List unused join tokens",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List unused join tokens",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Members.ListTokens(ctx, &atollv1.ListTokensRequest{})
@@ -453,6 +452,7 @@ func (a *App) tokenCommand() *cobra.Command {
 		},
 	}, &cobra.Command{
 		Use:     "revoke TOKEN",
+		Aliases: []string{"rm"},
 		Short:   "Revoke an unused join token",
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll token revoke 5f0c7f0b9d3e2a41",

@@ -85,10 +85,9 @@ func ListTrash(ctx context.Context, c *api.Client) ([]*atollv1.TrashEntry, error
 
 func (a *App) trashList() *cobra.Command {
 	return &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List the contents of the trash",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List the contents of the trash",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				all, err := ListTrash(ctx, c)
@@ -197,7 +196,6 @@ func (a *App) trashRemove() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:               "rm ID|NAME...",
-		Aliases:           []string{"remove"},
 		Short:             "Permanently delete volumes in the trash",
 		Example:           "  atoll volume trash rm 3f9a01c2 --yes",
 		Args:              someArgs("an id or a name"),

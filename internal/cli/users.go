@@ -97,10 +97,9 @@ func (a *App) askPassword(what string) (string, error) {
 
 func (a *App) userList() *cobra.Command {
 	return &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List users",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List users",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Users.ListUsers(ctx, &atollv1.ListUsersRequest{})
@@ -236,10 +235,9 @@ func saveKeys(dir string, r *atollv1.CertifyUserResponse) error {
 
 func (a *App) userRemove() *cobra.Command {
 	return &cobra.Command{
-		Use:     "rm NAME",
-		Aliases: []string{"remove"},
-		Short:   "Remove a user, keeping the media that the user owns",
-		Args:    exactArgs(1, "a name"),
+		Use:   "rm NAME",
+		Short: "Remove a user, keeping the media that the user owns",
+		Args:  exactArgs(1, "a name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Users.DeleteUser(ctx, &atollv1.DeleteUserRequest{Name: args[0]})
@@ -256,10 +254,9 @@ func (a *App) taskCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "task", Short: "List and cancel background tasks", GroupID: "look"}
 	var all bool
 	list := &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List tasks",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List tasks",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Tasks.ListTasks(ctx, &atollv1.ListTasksRequest{All: all})
@@ -272,9 +269,10 @@ func (a *App) taskCommand() *cobra.Command {
 	}
 	list.Flags().BoolVar(&all, "all", false, "include finished tasks")
 	cancel := &cobra.Command{
-		Use:   "cancel ID",
-		Short: "Cancel a task",
-		Args:  exactArgs(1, "a task's id"),
+		Use:     "cancel ID",
+		Aliases: []string{"rm"},
+		Short:   "Cancel a task",
+		Args:    exactArgs(1, "a task's id"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Tasks.CancelTask(ctx, &atollv1.CancelTaskRequest{Id: args[0]})

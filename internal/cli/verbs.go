@@ -26,13 +26,15 @@ type verb struct {
 
 // verbs returns the common commands, worded for a kind. Those of kindAny are the top-level ones.
 func (a *App) verbs(k kind) []verb {
+	snapshot := a.volumeSnapshot("snapshot")
 	verbs := []verb{
 		{a.volumeInfo(), groupMedia, harmless},
 		{a.volumeUsage(k), groupMedia, harmless},
 		{a.volumeSet(), groupMedia, changes},
 		{a.quotaCommand(), groupMedia, changes},
 		{a.volumeRemove(), groupMedia, removes},
-		{a.volumeBackup(), groupVersions, harmless},
+		{snapshot, groupVersions, harmless},
+		{superseded(a.volumeSnapshot("backup"), "atoll volume snapshot"), groupVersions, harmless},
 		{a.volumeVersions(), groupVersions, harmless},
 		{a.changesCommand(), groupVersions, harmless},
 		{a.volumeRestore(), groupVersions, rollsBack},
@@ -61,6 +63,10 @@ func (a *App) verbs(k kind) []verb {
 		}
 		v.cmd.GroupID = v.group
 		a.completeNames(k, v.cmd)
+	}
+	if k == kindAny || k == kindVolume { // Up to release 0.3.0, these two were aliases of "snap".
+		a.addSnapVerbs(snapshot, true)
+		snapshot.Long += "\n\nPut -- before a name that is also a verb, such as ls, rm or create."
 	}
 	return verbs
 }

@@ -14,46 +14,37 @@ import (
 	"github.com/atollstore/atoll/internal/cli/client"
 )
 
-// snapSuccessors are the commands that do what "atoll snap" does.
-const snapSuccessors = "atoll backup, versions, restore, protect, unprotect, mv and rm"
-
-// snapCommand is "atoll snap", the same as "atoll volume snap".
+// snapCommand is "atoll snap" and "atoll volume snap".
 func (a *App) snapCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "snap", Aliases: []string{"snapshot"}, Short: "Manage versions (snapshots) of volumes"}
-	a.addSnapVerbs(cmd)
-	return superseded(cmd, snapSuccessors)
+	cmd := &cobra.Command{Use: "snap", Short: "Manage versions (snapshots), with rbd's command names"}
+	a.addSnapVerbs(cmd, false)
+	return superseded(cmd, "atoll snapshot, versions, restore, protect, unprotect, mv and rm")
 }
 
-func (a *App) volumeSnap() *cobra.Command {
-	cmd := &cobra.Command{Use: "snap", Aliases: []string{"snapshot"}, Short: "Manage versions (snapshots), with rbd's command names"}
-	a.addSnapVerbs(cmd)
-	return cmd
-}
-
-func (a *App) addSnapVerbs(cmd *cobra.Command) {
+func (a *App) addSnapVerbs(cmd *cobra.Command, hidden bool) {
 	list := a.volumeVersions()
-	list.Use, list.Aliases, list.Short, list.Example = "ls NAME", []string{"list"}, "List the versions of a volume", "  atoll snap ls disk1"
+	list.Use, list.Example = "ls NAME", "  atoll snap ls disk1"
 	cmd.AddCommand(a.snapCreate(), list, a.snapRemove(), a.snapPurge(), a.snapRename(), a.snapRollback(), a.snapProtect(true), a.snapProtect(false))
 	for _, c := range cmd.Commands() {
-		c.ValidArgsFunction = a.completeArgs
+		c.ValidArgsFunction, c.Hidden = a.completeArgs, hidden
 	}
 }
 
-// volumeBackup is "atoll volume backup".
-func (a *App) volumeBackup() *cobra.Command {
+// volumeSnapshot is "atoll volume snapshot", under the given name.
+func (a *App) volumeSnapshot(name string) *cobra.Command {
 	var req atollv1.CreateVersionRequest
 	var freeze bool
 	cmd := &cobra.Command{
-		Use:   "backup NAME[@NEW]...",
+		Use:   name + " NAME[@NEW]...",
 		Short: "Take a snapshot (a version) of the current state",
 		Long: `Take a snapshot of a volume while it is in use. The snapshot, called a version,
 copies no data and is stored in the same cluster. It has a number and an
 optional name. If you name several volumes, all are captured at the same point
-in time.
+in time. To keep a copy outside the cluster, use "atoll remote".
 
 The version is durable when the command returns. Data that a guest holds only in
 memory is not included: flush or freeze its file system first.`,
-		Example: "  atoll volume backup disk1 -m \"before the upgrade\"\n  atoll volume backup disk1@monday\n  atoll volume backup data logs --name nightly",
+		Example: "  atoll volume snapshot disk1 -m \"before the upgrade\"\n  atoll volume snapshot disk1@monday\n  atoll volume snapshot data logs --name nightly",
 		Args:    someArgs("the name of at least one volume"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.backup(cmd, args, &req, freeze)
@@ -170,7 +161,7 @@ which is the space that deleting it would free.`,
 
 func (a *App) printVersions(name string, r *atollv1.ListVersionsResponse, unique bool) {
 	if len(r.Versions) == 0 {
-		a.Hint("no versions yet; take one with: atoll backup %s", name)
+		a.Hint("no versions yet; take one with: atoll snapshot %s", name)
 		return
 	}
 	headers := []string{">#", "NAME", "TIME", ">SIZE", ">USED"}
@@ -253,9 +244,8 @@ func (a *App) snapRemove() *cobra.Command {
 	var snap snapFlag
 	var dry bool
 	cmd := &cobra.Command{
-		Use:     "rm NAME@VERSION...",
-		Aliases: []string{"remove"},
-		Short:   "Delete versions",
+		Use:   "rm NAME@VERSION...",
+		Short: "Delete versions",
 		Long: `Delete versions. Space that no other version references is freed in the
 background. Clones of a version are unaffected: its data is kept as long as they
 need it. A protected version must be unprotected first.`,

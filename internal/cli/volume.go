@@ -20,7 +20,7 @@ func (a *App) volumeCommand() *cobra.Command {
 	cmd.Aliases = []string{"vol"}
 	a.addGroup(cmd, kindVolume, "data", "Images and blocks:", a.volumeResize(), a.volumeCopy(), a.volumeSparsify(), a.volumeImport(), a.volumeExport(),
 		a.volumeExportDiff(), a.volumeImportDiff(), a.volumeMergeDiff(), a.volumeVerify(), a.volumeMeta(), a.volumeRecover(),
-		superseded(a.volumeDiff(), "atoll changes"), superseded(a.volumeTrash(), "atoll trash"), superseded(a.volumeSnap(), snapSuccessors))
+		superseded(a.volumeDiff(), "atoll changes"), superseded(a.volumeTrash(), "atoll trash"), a.snapCommand())
 	a.addGroup(cmd, kindVolume, "device", "Devices:", a.volumeURL(), a.volumeAttach(), a.volumeDetach(), a.volumeFence(), a.volumeHoldFrozen(),
 		a.volumeLimits(), a.volumeBench())
 	return cmd
@@ -350,9 +350,8 @@ func errIgnored(flag string) error {
 func (a *App) volumeRemove() *cobra.Command {
 	var dry, yes, now, versions bool
 	cmd := &cobra.Command{
-		Use:     "rm NAME[@VERSION]...",
-		Aliases: []string{"remove", "delete"},
-		Short:   "Move volumes to the trash, or delete versions",
+		Use:   "rm NAME[@VERSION]...",
+		Short: "Move volumes to the trash, or delete versions",
 		Long: `Move volumes and all their versions to the trash, from which "atoll trash
 restore" recovers them until they expire. With --now they are deleted
 permanently and their space is freed in the background; -n shows what would be

@@ -16,10 +16,9 @@ import (
 func (a *App) volumeList() *cobra.Command {
 	var long bool
 	cmd := &cobra.Command{
-		Use:     "ls",
-		Aliases: []string{"list"},
-		Short:   "List volumes",
-		Args:    cobra.NoArgs,
+		Use:   "ls",
+		Short: "List volumes",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				all, err := listVolumes(ctx, c)

@@ -253,7 +253,7 @@ const wreckBytes = 64 << 20
 // history backs the volume up, destroys a part of it, clones the backup, and
 // goes back to it; the export at the end of the tour shows that all is there.
 func (t *tourist) history(ctx context.Context) error {
-	t.say("Snapshot it, overwrite it, clone the snapshot, roll back   (atoll backup, clone, restore)")
+	t.say("Snapshot it, overwrite it, clone the snapshot, roll back   (atoll snapshot, clone, restore)")
 	took := func(what string, call func() error) (string, error) {
 		start := time.Now()
 		if err := call(); err != nil {

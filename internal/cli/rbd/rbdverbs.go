@@ -6,7 +6,7 @@ func rbdVerbs() []rbdVerb {
 	const image, snap, imageOrSnap = "[IMAGE-SPEC]", "[SNAP-SPEC]", "[IMAGE-OR-SNAP-SPEC]"
 	const two = " [DEST-SPEC]"
 	noMirror := unsupported("between two Atoll clusters: atoll mirror")
-	noGroup := unsupported("one point in several volumes: atoll volume backup NAME NAME... --name VERSION")
+	noGroup := unsupported("one point in several volumes: atoll volume snapshot NAME NAME... --name VERSION")
 	noSchedule := unsupported("expired volumes are removed from the trash by themselves; versions: atoll volume schedule")
 	none := unsupported("")
 	noConfig := unsupported("limits belong to an image: config image set IMAGE rbd_qos_iops_limit N")

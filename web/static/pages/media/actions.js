@@ -61,7 +61,7 @@ export function snapshotMedia(media) {
     run: async ({ name, memo }) => {
       const { versions } = await call('VersionService/CreateVersion', { media: names, name, memo })
       toast(media.length === 1 ? `Created ${names[0]}@${name || versions[0].number}.` : `Created versions of ${subject(media)}.`,
-        names.length > maxNamesInCommand ? undefined : atoll('backup', names, name && ['--name', name], memo && ['-m', memo]))
+        names.length > maxNamesInCommand ? undefined : atoll('snapshot', names, name && ['--name', name], memo && ['-m', memo]))
     },
   })
 }
