@@ -285,8 +285,8 @@ func (t *tourist) history(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.tell("backup %s, clone %s, restore %s; %s overwritten in between", backup, clone, restore, client.FormatSize(wreckBytes))
-	t.note("backup, clone, restore", fmt.Sprintf("%s, %s, %s: nothing is copied", backup, clone, restore))
+	t.tell("snapshot %s, clone %s, restore %s; %s overwritten in between", backup, clone, restore, client.FormatSize(wreckBytes))
+	t.note("snapshot, clone, restore", fmt.Sprintf("%s, %s, %s: nothing is copied", backup, clone, restore))
 	return nil
 }
 
