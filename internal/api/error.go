@@ -44,6 +44,9 @@ var kinds = []kind{
 	{atoll.ErrUnsupported, "UNSUPPORTED", connect.CodeUnimplemented},
 }
 
+// HintOlderServer is the hint for a request that the server does not know.
+const HintOlderServer = "this server runs an older release; upgrade it, or restart it if you have"
+
 // hinted is an error that knows what the user can do about it.
 type hinted struct {
 	error
@@ -146,8 +149,8 @@ func fromConnect(err error) error {
 			base = atoll.ErrTimeout
 		case connect.CodeUnauthenticated, connect.CodePermissionDenied:
 			base = atoll.ErrDenied
-		case connect.CodeUnimplemented:
-			base = atoll.ErrUnsupported
+		case connect.CodeUnimplemented: // A server that knows the call sends a detail.
+			base, hint = atoll.ErrUnsupported, HintOlderServer
 		default:
 			return WithHint(errors.New(text), hint)
 		}

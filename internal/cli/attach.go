@@ -366,7 +366,7 @@ func (a *App) volumeDetach() *cobra.Command {
 				defer StopWaiting(at)()
 			}
 			if at.Mount != "" {
-				if err := a.Command(cmd.Context(), "umount", at.Mount); err != nil && !strings.Contains(err.Error(), "not mounted") {
+				if err := a.Command(cmd.Context(), "umount", at.Mount); err != nil && mayBeMounted(at.Mount) {
 					return fmt.Errorf("%w; close what uses %s first: %w", err, at.Mount, atoll.ErrBusy)
 				}
 			}

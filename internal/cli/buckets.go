@@ -113,7 +113,7 @@ func (a *App) setBucket(cmd *cobra.Command, name, value, done string) error {
 // bucketsNeedNewerServer explains how a release without S3 refuses the property of buckets.
 func bucketsNeedNewerServer(err error) error {
 	if strings.Contains(err.Error(), fmt.Sprintf("%q is reserved", api.BucketProperty)) {
-		return needsNewerServer(fmt.Errorf("buckets: %w", atoll.ErrUnsupported))
+		return api.WithHint(fmt.Errorf("buckets: %w", atoll.ErrUnsupported), api.HintOlderServer)
 	}
 	return err
 }

@@ -16,7 +16,7 @@ func (a *App) configVerbs() []*cobra.Command {
 	set := func(cmd *cobra.Command, name, value, done string) error {
 		return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 			if _, err := c.Cluster.SetConfig(ctx, &atollv1.SetConfigRequest{Name: name, Value: value}); err != nil {
-				return needsNewerServer(err)
+				return err
 			}
 			a.Hint("%s %s", name, done)
 			return nil

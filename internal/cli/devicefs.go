@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -75,6 +76,15 @@ func mountsOf(volume string) (at Attachment, list []deviceMount, err error) {
 		return at, nil, fmt.Errorf("volume %s is not mounted writable here: %w", volume, atoll.ErrNotExist)
 	}
 	return at, list, nil
+}
+
+// mayBeMounted reports false only if dir is known not to be a mount point.
+func mayBeMounted(dir string) bool {
+	dir, absErr := filepath.Abs(dir)
+	dir, linkErr := filepath.EvalSymlinks(dir)
+	mounts, readErr := os.ReadFile("/proc/self/mounts")
+	escape := strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
+	return errors.Join(absErr, linkErr, readErr) != nil || strings.Contains(string(mounts), " "+escape.Replace(dir)+" ")
 }
 
 // growCommand returns the command that grows the file system of a volume that is mounted here.

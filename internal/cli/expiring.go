@@ -33,7 +33,7 @@ func (a *App) reviewRetention(ctx context.Context, c *api.Client, q *atollv1.Lis
 	case errors.Is(err, atoll.ErrUnsupported) && !f.dryRun && !needsNewer:
 		return true, nil
 	case err != nil:
-		return false, needsNewerServer(err)
+		return false, err
 	case f.dryRun:
 		return false, client.ShowList(&a.App, r, r.Copies, func() {
 			if len(r.Copies) == 0 {

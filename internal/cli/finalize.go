@@ -2,15 +2,12 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // clusterFinalize is "atoll cluster finalize".
@@ -31,7 +28,7 @@ The command is refused while any server, running or not, is older.`,
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Cluster.FinalizeUpgrade(ctx, &req)
 				if err != nil {
-					return needsNewerServer(err)
+					return err
 				}
 				return a.Show(r, func() {
 					switch {
@@ -48,13 +45,4 @@ The command is refused while any server, running or not, is older.`,
 	}
 	cmd.Flags().BoolVarP(&req.DryRun, "dry-run", "n", false, "only check whether the upgrade can be finalized")
 	return cmd
-}
-
-// needsNewerServer explains the error of a call that the server does not know. An error that names a
-// format level comes from a server that knows the call, and has its own advice.
-func needsNewerServer(err error) error {
-	if errors.Is(err, atoll.ErrUnsupported) && api.Hint(err) == "" && !strings.Contains(err.Error(), "format level") {
-		return api.WithHint(err, "this server runs an older release; upgrade it, or restart it if you have")
-	}
-	return err
 }

@@ -41,7 +41,7 @@ maintenance count as down.`,
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Hosts.StartMaintenance(ctx, &req)
 				if err != nil {
-					return needsNewerServer(err)
+					return err
 				}
 				return a.Show(r, func() { a.printMaintenance(&req, r) })
 			})
@@ -78,7 +78,7 @@ func (a *App) hostResume() *cobra.Command {
 				r, err := c.Hosts.EndMaintenance(ctx, &atollv1.EndMaintenanceRequest{Host: args[0]})
 				switch {
 				case err != nil:
-					return needsNewerServer(err)
+					return err
 				case r.Ended:
 					a.Hint("host %s is back in service", args[0])
 				default:
@@ -136,7 +136,7 @@ func (a *App) drainHost(cmd *cobra.Command, req *atollv1.DrainHostRequest) (node
 	err = a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Hosts.DrainHost(ctx, req)
 		nodes = r.GetNodes()
-		return needsNewerServer(err)
+		return err
 	})
 	return nodes, err
 }

@@ -44,10 +44,10 @@ func (a *App) importKey(cmd *cobra.Command, req *atollv1.CreateAccessKeyRequest,
 		r, err := c.S3.CreateAccessKey(ctx, req)
 		if err == nil && r.Key.Id != req.ImportId { // An older server has made a new key.
 			_, err = c.S3.RevokeAccessKey(ctx, &atollv1.RevokeAccessKeyRequest{Id: r.Key.Id})
-			err = errors.Join(fmt.Errorf("import an access key: %w", atoll.ErrUnsupported), err)
+			err = api.WithHint(errors.Join(fmt.Errorf("import an access key: %w", atoll.ErrUnsupported), err), api.HintOlderServer)
 		}
 		if err != nil {
-			return needsNewerServer(err)
+			return err
 		}
 		return a.Show(r, func() {
 			fmt.Fprintf(a.Out, "access key %s of user %s imported, with %s access to %s\n", r.Key.Id, r.Key.User, keyAccess(r.Key), client.Printable(keyScope(r.Key)))

@@ -86,7 +86,7 @@ func (a *App) showLosses(ctx context.Context, id uint32) (affected int, err erro
 	err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Cluster.ListLosses(ctx, &atollv1.ListLossesRequest{Node: id})
 		if err != nil {
-			return needsNewerServer(err)
+			return err
 		}
 		affected = len(r.Losses)
 		return client.ShowList(&a.App, r, r.Losses, func() {

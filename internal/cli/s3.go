@@ -70,7 +70,7 @@ CSV with a header, or settings such as .env, rclone.conf and AWS's credentials.`
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.S3.CreateAccessKey(ctx, &req)
 				if err != nil {
-					return needsNewerServer(err)
+					return err
 				}
 				return a.Show(r, func() {
 					fmt.Fprintf(a.Out, "AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", r.Key.Id, r.Secret)
@@ -112,7 +112,7 @@ func (a *App) s3KeyList() *cobra.Command {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.S3.ListAccessKeys(ctx, &atollv1.ListAccessKeysRequest{})
 				if err != nil {
-					return needsNewerServer(err)
+					return err
 				}
 				slices.SortFunc(r.Keys, func(x, y *atollv1.AccessKey) int { return x.Created.AsTime().Compare(y.Created.AsTime()) })
 				return client.ShowList(&a.App, r, r.Keys, func() { a.printAccessKeys(r.Keys) })
@@ -151,7 +151,7 @@ command returns, every server refuses new requests with it.`,
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.S3.RevokeAccessKey(ctx, &atollv1.RevokeAccessKeyRequest{Id: args[0]})
 				if err != nil {
-					return needsNewerServer(err)
+					return err
 				}
 				return a.Show(r, func() { fmt.Fprintf(a.Out, "access key %s of user %s revoked\n", r.Id, r.User) })
 			})

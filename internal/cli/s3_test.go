@@ -3,6 +3,8 @@ package cli
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -43,7 +45,15 @@ func TestS3DuringUpgrade(t *testing.T) {
 		t.Errorf("at a server of 0.2.0, exit code %d: %s", code, text)
 	}
 	unfinalized := (&catalog.State{}).RequireLevel(catalog.LevelS3, "S3", atoll.ErrUnsupported)
-	if hint := api.Hint(needsNewerServer(unfinalized)); hint != "" {
-		t.Errorf("%v has the hint %q", unfinalized, hint)
+	serveFake(t, &refusingServer{err: unfinalized})
+	_, _, text := run(t, "s3", "bucket", "create", "photos")
+	if !strings.Contains(text, "format level") || strings.Contains(text, api.HintOlderServer) {
+		t.Errorf("before the upgrade is finalized: %s", text)
+	}
+	old := httptest.NewServer(http.NotFoundHandler())
+	defer old.Close()
+	_, _, text = run(t, "s3", "key", "ls", "--server", old.URL)
+	if !strings.Contains(text, api.HintOlderServer) {
+		t.Errorf("at a server that lacks the call: %s", text)
 	}
 }
