@@ -18,6 +18,8 @@ type group struct {
 	earlier []*group        // These groups precede this one in a medium's history.
 }
 
+// arrived reports whether the store has a copy of every member, and complete whether all of them restore.
+func (g *group) arrived() bool  { return g.Size > 0 && len(g.copies) >= g.Size }
 func (g *group) complete() bool { return g.Size > 0 && g.intact >= g.Size }
 
 // restores reports whether the group has an intact copy of a medium.
@@ -34,16 +36,25 @@ func (c Copy) series() series { return series{clusterOf(c.Medium), c.Meta.Member
 // groupsOf returns the groups of each series, the newest first. The media's histories give the order,
 // and times decide only between groups that no medium links.
 func groupsOf(media []history) map[series][]*group {
+	return groupsBy(media, func(c Copy) catalog.CopyGroup { return c.Meta.Member })
+}
+
+// groupsBy is groupsOf with each copy in the group that groupOf returns, or in none if that has no ID.
+func groupsBy(media []history, groupOf func(Copy) catalog.CopyGroup) map[series][]*group {
 	found := map[series]map[string]*group{}
 	for _, h := range media {
 		previous := map[series]*group{}
-		for _, c := range filter(h.copies, func(c Copy) bool { return c.Meta.Member.ID != "" }) {
-			s, id := c.series(), c.Meta.Member.ID
+		for _, c := range h.copies {
+			in := groupOf(c)
+			s, id := series{clusterOf(c.Medium), in.Series}, in.ID
+			if id == "" {
+				continue
+			}
 			if found[s] == nil {
 				found[s] = map[string]*group{}
 			}
 			if found[s][id] == nil {
-				found[s][id] = &group{CopyGroup: c.Meta.Member, rule: c.Meta.Rule, copies: map[string]Copy{}}
+				found[s][id] = &group{CopyGroup: in, rule: c.Meta.Rule, copies: map[string]Copy{}}
 			}
 			g := found[s][id]
 			if !g.restores(h.source) { // A retry may have stored the version twice.
