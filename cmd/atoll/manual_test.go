@@ -272,7 +272,7 @@ func checkCommand(root *cobra.Command, args []string, complete bool) error {
 	}
 	rest = cmd.Flags().Args()
 	switch {
-	case cmd.HasSubCommands() && len(rest) > 0:
+	case cmd.HasSubCommands() && cmd.Name() != "snapshot" && len(rest) > 0: // It takes names beside hidden subcommands.
 		return fmt.Errorf("%s has no subcommand %q", cmd.CommandPath(), rest[0])
 	case complete && !cmd.Flags().Changed("help"):
 		return cmd.ValidateArgs(rest)
