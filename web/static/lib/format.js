@@ -109,13 +109,14 @@ export function shell(...words) {
 
 /**
  * Writes a command of atoll. If an operand looks like a flag, all operands go behind "--".
+ * Those of "snapshot" always do, because it takes a name such as "purge" for a subcommand.
  * @param {string} verbs such as "volume create"
  * @param {Array<string | false | undefined>} operands
  * @param {Parameters<typeof shell>} flags
  * @returns {string}
  */
 export function atoll(verbs, operands, ...flags) {
-  const dashed = operands.some(operand => operand && operand.startsWith('-'))
+  const dashed = verbs === 'snapshot' || operands.some(operand => operand && operand.startsWith('-'))
   return shell('atoll', verbs.split(' '), ...dashed ? [...flags, '--', ...operands] : [...operands, ...flags])
 }
 
