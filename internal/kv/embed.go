@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
 	"go.etcd.io/etcd/server/v3/lease"
 	"google.golang.org/grpc"
@@ -321,14 +323,18 @@ func (s *EtcdServer) AddMember(ctx context.Context, name, peerAddr string) (map[
 // their names. The others are left for the next time, except one that has not started
 // within unstartedLife: it is removed. One goroutine at a time calls it.
 func (s *EtcdServer) PromoteLearners(ctx context.Context) ([]string, error) {
-	members, err := s.Members(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if len(members) > 1 {
+	known := s.e.Server.Cluster().Members() // Unlike s.Members, this sends nothing to the others.
+	if len(known) > 1 {
 		if err := s.noteMany(); err != nil {
 			return nil, err
 		}
+	}
+	if !slices.ContainsFunc(known, func(m *membership.Member) bool { return m.IsLearner }) {
+		return nil, nil
+	}
+	members, err := s.Members(ctx)
+	if err != nil {
+		return nil, err
 	}
 	var done []string
 	for _, m := range members {

@@ -72,6 +72,10 @@ func (m *Maintainer) Step(ctx context.Context, e *Etcd, st EtcdStatus) (cleared 
 	m.due = min(max(m.due, m.compactTo(now, st)), st.rev)
 	if rev := m.due; rev > 0 && !m.held(ctx, e, st) {
 		m.due = 0
+		// A repeated compaction costs every member a write. It only refreshes InUse, which matters in a large file.
+		if st.Size < st.Quota/16 && e.isCompacted(ctx, rev) {
+			return false, nil
+		}
 		return false, e.compact(ctx, rev)
 	}
 	if now.Sub(m.defragmented) < defragmentEvery {
@@ -225,6 +229,15 @@ func (e *Etcd) compact(ctx context.Context, rev int64) error {
 		return fmt.Errorf("compact etcd at revision %d: %w", rev, kind(err))
 	}
 	return nil
+}
+
+// isCompacted reports whether the history before rev is known to be gone.
+func (e *Etcd) isCompacted(ctx context.Context, rev int64) bool {
+	ctx, done := bound(ctx)
+	defer done()
+	c, _, _ := e.client()
+	_, err := c.Get(ctx, "/", clientv3.WithRev(rev-1), clientv3.WithSerializable())
+	return errors.Is(err, rpctypes.ErrCompacted)
 }
 
 // disarm clears the NOSPACE alarms of all members, also of those that are down.

@@ -260,3 +260,22 @@ func TestUnstartedLearnerIsRemoved(t *testing.T) {
 		s.unstarted.since = s.unstarted.since.Add(-unstartedLife)
 	}
 }
+
+func TestIdleStoreIsCompactedOnce(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	s := startEtcd(t, EtcdOptions{Dir: privateDir(t), Name: "one"})
+	defer s.Close()
+	ctx, kv := testContext(t), s.KV()
+	rev := must(kv.Txn(ctx, Txn{Then: []Op{{Key: "/key"}}}))(t).Rev
+	before := s.e.Server.CommittedIndex()
+	const passes = 10
+	for range passes {
+		m := &Maintainer{Log: testLog(t), due: rev}
+		must(m.Step(ctx, kv, must(kv.Status(ctx))(t)))(t)
+	}
+	written := s.e.Server.CommittedIndex() - before // A new member also records its version.
+	if written > passes/2 || !kv.isCompacted(ctx, rev) {
+		t.Errorf("%d passes wrote %d entries; compacted: %v", passes, written, kv.isCompacted(ctx, rev))
+	}
+}
