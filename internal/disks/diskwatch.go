@@ -117,14 +117,11 @@ func (d *Set) spelling(path string) (string, bool) {
 func (d *Set) watch(ctx context.Context) {
 	probed := time.Now()
 	for range retry.Every(ctx, diskWatchEvery) {
-		due := time.Since(probed) >= probeEvery
-		if due {
+		if time.Since(probed) >= probeEvery {
 			probed = time.Now()
+			d.probeBusy(ctx)
 		}
 		for _, k := range d.List() {
-			if due && k.Node != nil && k.Node.Busy() {
-				k.watchdog.probe(k.fs)
-			}
 			if d.removed(k.Record.ID) {
 				d.log.Info("disk released: its node was removed", "node", k.Record.ID, "path", k.Path)
 				d.drop(k)

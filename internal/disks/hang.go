@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // Nothing interrupts a system call on a hung disk. So the calls that look after a disk run on goroutines of
@@ -16,6 +17,8 @@ import (
 const (
 	// probeEvery is the time between probes of a disk on which the node is at work.
 	probeEvery = 5 * time.Second
+	// busyFor is the time between the two checks that must find the node at work.
+	busyFor = 100 * time.Millisecond
 	// hangAfter is how long a probe may take before its disk counts as hung.
 	hangAfter = atoll.RequestTimeout
 	probeFile = ".probe"
@@ -92,6 +95,19 @@ func (w *watchdog) hangs() bool {
 
 // close waits for the probe that is under way, and prevents others.
 func (w *watchdog) close() { w.probing <- struct{}{} }
+
+// probeBusy probes the disks whose nodes stay at work, as those on hung disks do. A call that the node answers from
+// memory, such as the one for its report, must not wake a resting disk.
+func (d *Set) probeBusy(ctx context.Context) {
+	idle := func(k *Disk) bool { return k.Node == nil || !k.Node.Busy() }
+	busy := slices.DeleteFunc(d.List(), idle)
+	if len(busy) == 0 || retry.Sleep(ctx, busyFor) != nil {
+		return
+	}
+	for _, k := range slices.DeleteFunc(busy, idle) {
+		k.watchdog.probe(k.fs)
+	}
+}
 
 // hung probes all disks, and returns those on which an earlier call still hangs.
 func (d *Set) hung() (paths []string) {
