@@ -43,8 +43,10 @@ func (c *Catalog) Campaign(ctx context.Context, s *Session, name string) (*Leade
 		case <-changed:
 		case <-t.C:
 			// The state may be late; ask the store.
-			if ok, err := l.stand(ctx); ok || err != nil {
-				return l, err
+			if !l.heldByAnother(ctx) {
+				if ok, err := l.stand(ctx); ok || err != nil {
+					return l, err
+				}
 			}
 			t.Reset(campaignEvery)
 		case <-s.Lost():
@@ -53,6 +55,17 @@ func (c *Catalog) Campaign(ctx context.Context, s *Session, name string) (*Leade
 			return nil, fmt.Errorf("campaign for %q: %w", name, ctx.Err())
 		}
 	}
+}
+
+// heldByAnother reports whether the store names another session as the leader. It only reads, whereas every etcd member
+// writes even a failed transaction to its disk.
+func (l *Leadership) heldByAnother(ctx context.Context) bool {
+	ctx, done := context.WithTimeout(ctx, campaignEvery)
+	defer done()
+	before := l.c.State().Rev
+	res, err := l.c.query(ctx, Txn{Read: []string{l.key}})
+	l.c.seen(before, res.Rev)
+	return err == nil && res.Got[0].Mod != 0 && res.Got[0].Lease != l.s.lease
 }
 
 // stand takes the office if it is vacant. A store that does not answer is asked

@@ -24,7 +24,7 @@ import (
 //	   buckets, which are file systems of format 3, and access keys
 //	7  split copysets; a minimum of replicas; ranges of abandoned segments in heads; grants and viewers;
 //	   exclusive volumes and mounts; access keys on standby; options of rules; clones that share data in stores;
-//	   segment tables with deltas; a webhook; imported access keys
+//	   segment tables with deltas; a webhook; imported access keys; short probes
 const Level = 7
 
 // LevelFieldExpiry is the level from which hash fields can expire.
@@ -63,6 +63,10 @@ const LevelSplitCopysets = 7
 
 // LevelTableDeltas is the level from which a segment table has deltas, and lists the targets of its remaps.
 const LevelTableDeltas = 7
+
+// LevelQuiet is the level from which idle servers send short probes and do not repeat reports. Older servers would not
+// answer the former, and rely on the latter to wake their loops.
+const LevelQuiet = 7
 
 // LevelRoster is the level from which disks and logs list the cluster's nodes. A restored catalog awaits those that it
 // does not know, in records that an older server could not take over.

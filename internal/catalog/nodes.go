@@ -166,8 +166,8 @@ func (c *Catalog) registered(ctx context.Context, s *Session, n Node, res TxnRes
 
 // ReportNode publishes what a node says of itself, for as long as the session
 // lives. Reports that differ little from the last one are written every few
-// seconds only, for every process of the cluster hears of each. ErrFenced when
-// the session has ended or does not serve the node.
+// seconds only, for every process of the cluster hears of each, and those of an idle
+// node rarely. ErrFenced when the session has ended or does not serve the node.
 func (c *Catalog) ReportNode(ctx context.Context, s *Session, id atoll.NodeID, r NodeReport) error {
 	if r.At.IsZero() {
 		r.At = now()
@@ -179,7 +179,8 @@ func (c *Catalog) ReportNode(ctx context.Context, s *Session, id atoll.NodeID, r
 	if !serves {
 		return fmt.Errorf("report node %v that this session does not serve: %w", id, atoll.ErrFenced)
 	}
-	if known && !worthTelling(last, r, reportEvery(len(c.State().Nodes))) {
+	next, due := last.next(r, c.State())
+	if known && !due {
 		return nil
 	}
 	ctx, done := bound(ctx)
@@ -194,11 +195,12 @@ func (c *Catalog) ReportNode(ctx context.Context, s *Session, id atoll.NodeID, r
 		err = s.gone()
 	}
 	if err != nil {
+		s.forgetReports() // The report may have been written.
 		return fmt.Errorf("report node %v: %w", id, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.reports[id] = r
+	s.mu.reports[id] = next
 	return nil
 }
 

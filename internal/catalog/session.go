@@ -42,7 +42,7 @@ type Session struct {
 		renewed    chan struct{}               // closed at the next renewal; nil: nobody waits
 		proc       Process                     // as recorded last
 		serves     map[atoll.NodeID]int64      // revision of the registration
-		reports    map[atoll.NodeID]NodeReport // last written
+		reports    map[atoll.NodeID]sentReport // last written
 	}
 }
 
@@ -73,7 +73,7 @@ func (c *Catalog) openSession(ctx context.Context, p Process) (*Session, error) 
 	}
 	s := &Session{c: c, proc: p, lost: make(chan struct{}), base: time.Now(), writes: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 	s.mu.serves = make(map[atoll.NodeID]int64)
-	s.mu.reports = make(map[atoll.NodeID]NodeReport)
+	s.mu.reports = make(map[atoll.NodeID]sentReport)
 	s.mu.proc = p
 	var err error
 	if s.lease, err = s.grant(ctx); err != nil {
@@ -180,6 +180,12 @@ func (s *Session) record(ctx context.Context, change func(*Process)) error {
 // acknowledgement.
 func (s *Session) Valid() bool { return int64(time.Since(s.base)) < s.valid.Load() }
 
+// SinceRenewal returns the time since the start of the last renewal that succeeded. For a session that has ended, it
+// exceeds atoll.LeaseUse.
+func (s *Session) SinceRenewal() time.Duration {
+	return time.Since(s.base) - time.Duration(s.valid.Load()) + atoll.LeaseUse
+}
+
 // Await waits until the session is valid. ErrFenced when it is lost; when ctx ends,
 // or after atoll.RequestTimeout, ErrUnavailable, and it is not known yet which.
 func (s *Session) Await(ctx context.Context) error {
@@ -284,6 +290,7 @@ func (s *Session) renew(ctx context.Context) {
 			s.extend(start)
 			if suspended {
 				suspended = false
+				s.forgetReports() // The store may have been restored from a snapshot.
 				s.c.log.InfoContext(ctx, "session resumed", "process", s.proc.ID)
 			}
 			t.Reset(renewEvery - (time.Since(s.base)-start)%renewEvery)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
@@ -59,8 +60,11 @@ type raw struct {
 // watch is not late. Decisions that need more are transactions.
 func (c *Catalog) State() *State { return &c.state.Load().State }
 
-// Changed returns a channel that closes when State changes next. Take it before
-// State to miss nothing.
+// wakeEvery bounds the wait for Changed, for loops that retry or also depend on something outside the state.
+const wakeEvery = 5 * time.Second
+
+// Changed returns a channel that closes when State changes next, or after some seconds without
+// a change. Take it before State to miss nothing.
 func (c *Catalog) Changed() <-chan struct{} { return c.state.Load().next }
 
 // load reads the whole state at one revision.
@@ -123,7 +127,15 @@ func (c *Catalog) follow(ctx context.Context, r *raw) error {
 		}
 	}()
 	challenged := map[string]time.Time{}
-	for b := range batches {
+	for {
+		b, open := kv.WatchBatch{}, true
+		select {
+		case b, open = <-batches:
+		case <-time.After(wakeEvery):
+		}
+		if !open {
+			break
+		}
 		if b.Err != nil {
 			return b.Err
 		}
