@@ -26,9 +26,10 @@ const ProblemCutOff = "controller-cut-off"
 
 // FollowQuorum sends this server's catalog requests, watches and lease renewals to another
 // controller whenever that one has a quorum and its own etcd member has none. It must be
-// called after the first session is open, and works until CloseCatalog.
-func (s *Membership) FollowQuorum() {
-	f := &fallback{s: s}
+// called after the first session is open, and works until CloseCatalog. While idle returns true,
+// the session's renewals stand in for probes.
+func (s *Membership) FollowQuorum(idle func() bool) {
+	f := &fallback{s: s, idle: idle}
 	stop := every(probeEvery, f.step)
 	stopChecks := every(supersededEvery, s.CheckSuperseded)
 	s.stopFallback = func() {
@@ -54,6 +55,7 @@ func (s *Membership) Fallback() (addr string, since time.Time) {
 // fallback is the state of FollowQuorum. One goroutine uses it.
 type fallback struct {
 	s         *Membership
+	idle      func() bool
 	successes int // successes counts consecutive good probes of the usual connection.
 	draining  sync.WaitGroup
 }
@@ -63,6 +65,9 @@ func (f *fallback) step(ctx context.Context) {
 	current, etcd := o.fallback.Load(), o.member()
 	// A server with a tunnel to every controller already fails over among them.
 	if current == nil && len(s.home.otherKnown(s.cfg)) <= len(o.tunnels()) {
+		return
+	}
+	if current == nil && f.idle() && f.renewsOnTime(ctx) {
 		return
 	}
 	if responds(ctx, o.way) {
@@ -89,6 +94,18 @@ func (f *fallback) step(ctx context.Context) {
 	default:
 		f.use(ctx, q)
 	}
+}
+
+// renewsOnTime reports whether the session's renewal, which makes the same requests as a probe, is not overdue. It waits
+// for one that is overdue before the next step, so that the probes start no later in the lease than they would otherwise.
+func (f *fallback) renewsOnTime(ctx context.Context) bool {
+	const overdue = kv.RenewEvery + probeEvery/2
+	session := f.s.session()
+	left := overdue - session.SinceRenewal()
+	if left > 0 && left < probeEvery {
+		_ = retry.Sleep(ctx, left) // The caller's probe ends with ctx too.
+	}
+	return session.SinceRenewal() < overdue
 }
 
 // use routes requests to q, or over the usual connection if q is nil.

@@ -7,7 +7,8 @@
 // left to each protocol.
 //
 // Servers probe one another (probe.go) and publish their broken links (links.go). A server that is
-// worse connected than another hands its media over and opens no more (giveway.go).
+// worse connected than another hands its media over and opens no more (giveway.go). An idle cluster
+// probes with fewer bytes (idle.go).
 //
 // A call of the API is forwarded once: the server that gets it answers it or refuses. It was
 // authorized where it came in, and servers trust each other's certificates.

@@ -3,6 +3,7 @@ package route
 import (
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -40,6 +41,7 @@ type leases struct {
 	added chan struct{} // added wakes watch for a new peer.
 	stop  chan struct{}
 	wg    sync.WaitGroup
+	used  atomic.Bool // A connection was wanted or has carried data since linkUse last looked.
 	mu    struct {
 		sync.Mutex
 		peers  map[serverID]*peer
@@ -81,6 +83,12 @@ func (l *leases) bind(id serverID, address string, conn net.Conn) net.Conn {
 		_ = c.Close() // The connection's user sees the error.
 	}
 	return c
+}
+
+func (l *leases) noteUse() {
+	if !l.used.Load() { // Most calls thus leave the cache line shared.
+		l.used.Store(true)
+	}
 }
 
 func (l *leases) watch() {
@@ -166,6 +174,21 @@ type leasedConn struct {
 	leases  *leases
 	peer    *peer
 	address string // address is the address that was dialled.
+}
+
+// Read implements net.Conn.
+func (c *leasedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 {
+		c.leases.noteUse()
+	}
+	return n, err
+}
+
+// Write implements net.Conn.
+func (c *leasedConn) Write(p []byte) (int, error) {
+	c.leases.noteUse()
+	return c.Conn.Write(p)
 }
 
 // Close implements net.Conn.

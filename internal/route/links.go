@@ -75,6 +75,18 @@ func (t *linkTable) down(address string) bool {
 	return t.scores[address].broken && t.scores[address].failing
 }
 
+// doubted reports whether a link has failed lately.
+func (t *linkTable) doubted() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, s := range t.scores {
+		if s.points > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // broken returns the sorted addresses of the broken links, as many as a record holds.
 func (t *linkTable) broken() (addresses []string) {
 	t.mu.Lock()

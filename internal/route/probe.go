@@ -12,6 +12,22 @@ import (
 // ProbeALPN names the protocol in which a server sends back whatever another sends it.
 const ProbeALPN = "atoll-probe/1"
 
+// probeKind is the first byte of a probe. The others are 0.
+type probeKind byte
+
+const (
+	probeBusy  probeKind = 0 // The probe has probeBytes, and asks for full probes in return. Older releases send no other kind.
+	probeFull  probeKind = 1 // The probe has probeBytes.
+	probeShort probeKind = 2 // The probe has one byte, which shows only that the server runs.
+)
+
+func (k probeKind) size() int {
+	if k == probeShort {
+		return 1
+	}
+	return probeBytes
+}
+
 const (
 	// probeBytes exceeds a jumbo frame, so a link that drops large packets fails the probe.
 	probeBytes   = 16 << 10
@@ -20,7 +36,9 @@ const (
 	// times the number of servers, which bounds a server's probe traffic.
 	probeEvery          = 500 * time.Millisecond
 	probeEveryPerServer = 50 * time.Millisecond
-	// probeRedial is how many probes share a connection. A firewall may refuse only new ones.
+	// fullProbeEvery is the longest pause between full probes, which an idle cluster reaches.
+	fullProbeEvery = time.Minute
+	// After probeRedial probes, the next full one takes a new connection. A firewall may refuse only new ones.
 	probeRedial = 10
 	// probeIdle is how long the answering side waits for the next probe.
 	probeIdle = 2 * time.Minute
@@ -45,15 +63,22 @@ func (s *linkScore) add(ok bool) {
 }
 
 // AnswerProbes serves one connection of ProbeALPN until it fails or ctx ends.
-func AnswerProbes(ctx context.Context, conn net.Conn) {
+func (rt *Router) AnswerProbes(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	payload := make([]byte, probeBytes)
 	for conn.SetDeadline(time.Now().Add(probeIdle)) == nil {
-		if _, err := io.ReadFull(conn, payload); err != nil {
+		if _, err := io.ReadFull(conn, payload[:1]); err != nil {
 			return
 		}
-		if _, err := conn.Write(payload); err != nil {
+		kind := probeKind(payload[0])
+		if kind == probeBusy {
+			rt.use.noteElsewhere()
+		}
+		if _, err := io.ReadFull(conn, payload[1:kind.size()]); err != nil {
+			return
+		}
+		if _, err := conn.Write(payload[:kind.size()]); err != nil {
 			return
 		}
 	}
@@ -66,7 +91,8 @@ type prober struct {
 	conn       net.Conn
 	uses       int
 	payload    []byte
-	challenged bool // The server was challenged since the link last worked.
+	passed     time.Time // passed is when a full probe last succeeded, or zero after a failure.
+	challenged bool      // The server was challenged since the link last worked.
 }
 
 // run probes until ctx ends.
@@ -75,18 +101,15 @@ func (p *prober) run(ctx context.Context) {
 	var started time.Time
 	for {
 		st := p.rt.cat.State()
-		next := time.After(max(probeEvery, probeEveryPerServer*time.Duration(len(st.Processes))))
+		next := time.After(probePause(st))
 		target := serverAt(st, p.address)
 		if target != nil && !target.Started.Equal(started) { // A restart is no fault of the link.
-			started, p.challenged = target.Started, false
+			started, p.challenged, p.passed = target.Started, false, time.Time{}
 			p.hangUp()
 			p.rt.links.forget(p.address)
 		}
 		if target != nil && target.Probes {
-			if err := p.probe(ctx, target); ctx.Err() == nil {
-				p.rt.links.note(p.address, err == nil)
-				p.judge(ctx, target, err)
-			}
+			p.step(ctx, target)
 		}
 		select {
 		case <-ctx.Done():
@@ -94,6 +117,32 @@ func (p *prober) run(ctx context.Context) {
 		case <-next:
 		}
 	}
+}
+
+func probePause(st *catalog.State) time.Duration {
+	return max(probeEvery, probeEveryPerServer*time.Duration(len(st.Processes)))
+}
+
+// step sends the probe that is due, and records its outcome.
+func (p *prober) step(ctx context.Context, target *catalog.Process) {
+	kind := p.rt.probeWanted()
+	if kind == probeShort && time.Since(p.passed) >= fullProbeEvery {
+		kind = probeFull
+	}
+	if kind == probeShort && p.address != target.Wire {
+		return
+	}
+	err := p.probe(ctx, target, kind)
+	switch {
+	case ctx.Err() != nil:
+		return
+	case err != nil:
+		p.passed = time.Time{}
+	case kind != probeShort:
+		p.passed = time.Now()
+	}
+	p.rt.links.note(p.address, err == nil)
+	p.judge(ctx, target, err)
 }
 
 // serverAt returns the newest server that has an address, or nil.
@@ -111,13 +160,16 @@ func serverAt(st *catalog.State, address string) *catalog.Process {
 }
 
 // probe has a server's data port echo a payload, or connects to its API's port.
-func (p *prober) probe(ctx context.Context, target *catalog.Process) (err error) {
+func (p *prober) probe(ctx context.Context, target *catalog.Process, kind probeKind) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if p.address != target.Wire {
 		p.conn, err = p.rt.net.Dial(ctx, p.address)
 		p.hangUp()
 		return err
+	}
+	if kind != probeShort && p.uses >= probeRedial {
+		p.hangUp()
 	}
 	if p.conn == nil {
 		raw, err := p.rt.net.Dial(ctx, p.address)
@@ -129,12 +181,14 @@ func (p *prober) probe(ctx context.Context, target *catalog.Process) (err error)
 		}
 		p.payload = make([]byte, probeBytes)
 	}
-	conn := p.conn
+	conn, payload := p.conn, p.payload[:kind.size()]
+	payload[0] = byte(kind)
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })()
-	if _, err = conn.Write(p.payload); err == nil {
-		_, err = io.ReadFull(conn, p.payload)
+	if _, err = conn.Write(payload); err == nil {
+		_, err = io.ReadFull(conn, payload)
 	}
-	if p.uses++; err != nil || p.uses == probeRedial {
+	p.uses++
+	if err != nil {
 		p.hangUp()
 	}
 	return err

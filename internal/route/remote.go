@@ -30,6 +30,7 @@ type Remote struct {
 func (r *Remote) Dial(ctx context.Context, alpn string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, listen.HandshakeTimeout)
 	defer cancel()
+	r.router.leases.noteUse()
 	if r.router.links.down(r.Process.Wire) {
 		return nil, fmt.Errorf("the link to server %s (%s) is broken: %w", r.Process.Host, r.Process.Wire, atoll.ErrUnreachable)
 	}
@@ -80,6 +81,7 @@ func (r *Remote) Proxy(w http.ResponseWriter, req *http.Request, fail func(error
 // Client returns a client of another server's API whose connections end with its lease.
 func (rt *Router) Client(p catalog.Process) (*api.Client, error) {
 	id, l := serverOf(&p), rt.leases
+	l.noteUse()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	peer := l.peer(id)

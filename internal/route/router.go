@@ -31,6 +31,8 @@ type Options struct {
 	Log  *slog.Logger
 	// FollowAfter is how long a medium's only busy clients are at another server before it moves there; 0 is never.
 	FollowAfter time.Duration
+	// NodeRequests returns a number that changes with each request to a remote node. WatchLinks needs it.
+	NodeRequests func() uint64
 	// AfterLookup is for tests: Open calls it between finding a medium and opening it. It may be nil.
 	AfterLookup func()
 }
@@ -49,6 +51,7 @@ type Router struct {
 	auth     *auth.Service
 	leases   *leases
 	links    linkTable
+	use      linkUse
 	log      *slog.Logger
 
 	following   *following
@@ -60,7 +63,7 @@ func New(o Options) *Router {
 	return &Router{
 		cat: o.Catalog, volumes: o.Media, exports: o.Exports, peers: o.Peers, identity: o.Identity, session: o.Session, note: o.Note,
 		auth: o.Auth, copies: o.Copies, leases: newLeases(o.Catalog), log: o.Log, afterLookup: o.AfterLookup,
-		net: o.Net, following: newFollowing(o.FollowAfter),
+		net: o.Net, following: newFollowing(o.FollowAfter), use: linkUse{nodeRequests: o.NodeRequests},
 	}
 }
 

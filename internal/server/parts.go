@@ -83,7 +83,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.wg.Go(func() { copies.Run(bg) })
 	s.router = route.New(route.Options{
 		Catalog: s.cat, Media: s.volumes, Exports: s.exports, Copies: copies, Peers: s.neighbours, Auth: s.logins, Identity: s.home.Identity, Session: s.session, Note: s.events.Note, Log: s.log,
-		Net: s.self.Net, FollowAfter: s.cfg.FollowAfter,
+		Net: s.self.Net, FollowAfter: s.cfg.FollowAfter, NodeRequests: s.wirePeers.Requests,
 	})
 	s.onStop(s.router.Close)
 	s.frontends = s.newFrontends()

@@ -107,6 +107,7 @@ type Server struct {
 	cluster    catalog.Cluster
 	keys       *crypt.Keyring // nil without a cluster key
 	nodes      *stream.Nodes
+	wirePeers  *wire.Peers
 	members    *listen.Members
 	users      *qos.Background // what users wait for, and what is left for other work
 	disks      *disks.Set
@@ -196,7 +197,7 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 		s.onStop(s.membership.KeepBackups())
 	}
 	if !o.Demo && !o.offline && len(cfg.Etcd) == 0 {
-		s.membership.FollowQuorum()
+		s.membership.FollowQuorum(s.router.Idle)
 		s.wg.Go(func() { s.membership.Learn(bg) })
 		s.wg.Go(func() { s.membership.Promote(bg) })
 	}
@@ -206,7 +207,7 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 	}
 	if !o.offline {
 		s.onStop(s.monitor.Start(bg))
-		s.env.Listen.HandlePeers(route.ProbeALPN, route.AnswerProbes)
+		s.env.Listen.HandlePeers(route.ProbeALPN, s.router.AnswerProbes)
 		s.onStop(s.router.WatchLinks(bg))
 	}
 	s.ready.Store(true)
@@ -361,6 +362,7 @@ func (s *Server) openMembers(_, bg context.Context) error {
 	peers := wire.NewPeers(wire.PeersOptions{
 		Net: s.self.Net, TLS: conf, Cluster: s.cluster.ID, Conns: 2, Log: s.log, Metrics: s.metrics.wire,
 	})
+	s.wirePeers = peers
 	s.onStop(peers.Close)
 	s.nodes = stream.NewNodes(stream.NodesOptions{
 		Catalog: s.cat, Log: s.log, Metrics: s.metrics.stream,

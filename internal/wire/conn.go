@@ -327,6 +327,9 @@ func (c *conn) endAll(err error, t time.Time) {
 // the end, ErrBusy when as much is outstanding as may be; then the channel is
 // closed when there may be room.
 func (c *conn) register(m method, cost int, app *Append, dst []byte) (*call, uint64, <-chan struct{}, error) {
+	if m != mList {
+		c.link.uses.Add(1)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.refusal != nil {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -57,6 +58,7 @@ type link struct {
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 	bulk *semaphore.Weighted
+	uses atomic.Uint64 // See Peers.Requests.
 
 	mu struct {
 		sync.Mutex // guards the fields below

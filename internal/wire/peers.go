@@ -73,6 +73,19 @@ func (p *Peers) newLink(addr string) *link {
 	return l
 }
 
+// Requests returns a number that changes whenever a request to another process begins. Listings do not count,
+// because idle media make them too.
+func (p *Peers) Requests() (n uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, e := range p.mu.addrs {
+		for _, l := range e.links {
+			n += l.uses.Load()
+		}
+	}
+	return n
+}
+
 // release drops a client's share of an address.
 func (p *Peers) release(addr string, e *peer) {
 	p.mu.Lock()
