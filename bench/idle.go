@@ -11,7 +11,7 @@ import (
 // idleServers measures what each of three servers sends and writes in a day without requests.
 func (b *versionsBench) idleServers(ctx context.Context) error {
 	if _, inside := rig.Inside(); !inside {
-		return b.runInWorld(ctx, "hardware idle")
+		return b.runInWorld(ctx, "idle servers")
 	}
 	w, err := rig.NewWorld()
 	if err != nil {

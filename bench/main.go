@@ -65,7 +65,7 @@ func parts() []part {
 		{followScenario("fs", mountSteps), 5, time.Second, nil},
 		{hardwareScenario("hardware ssd", rig.SSD()), 3, 4 * time.Second, nil},
 		{hardwareScenario("hardware hdd", rig.HardDisk()), 3, 10 * time.Second, nil},
-		{scenario{"hardware idle", (*versionsBench).idleServers}, 1, 5 * time.Minute, nil},
+		{scenario{"idle servers", (*versionsBench).idleServers}, 1, 5 * time.Minute, nil},
 	}
 	for _, s := range scenarios {
 		all = append(all, part{s, 3, 5 * time.Second, nil})
