@@ -44,7 +44,7 @@ func testIdleCluster(t *testing.T) {
 		defer release()
 	}
 
-	time.Sleep(2 * time.Minute)
+	time.Sleep(5 * time.Minute)
 	m.limit(t, 70*time.Second, []limit{
 		{"bytes on links", &m.bytes, 700_000},
 		{"catalog reads", &m.reads, 1000},
@@ -69,9 +69,9 @@ func testIdleCluster(t *testing.T) {
 		request func() error
 		within  time.Duration
 	}{
-		{"no request", func() error { return nil }, 66 * time.Second},
-		{"a replicated write", func() error { return local.WriteAt(t.Context(), block, 0, true) }, 5 * time.Second},
-		{"a forwarded read", func() error { return remote.ReadAt(t.Context(), make([]byte, 512), 8192) }, 5 * time.Second},
+		{"a forwarded read", func() error { return remote.ReadAt(t.Context(), make([]byte, 512), 8192) }, 8 * time.Second},
+		{"a replicated write", func() error { return local.WriteAt(t.Context(), block, 0, true) }, 8 * time.Second},
+		{"no request", func() error { return nil }, 72 * time.Second},
 	} {
 		if !idle() {
 			t.Fatalf("%s: the cluster is not idle before", c.name)

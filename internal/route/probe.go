@@ -126,8 +126,9 @@ func probePause(st *catalog.State) time.Duration {
 // step sends the probe that is due, and records its outcome.
 func (p *prober) step(ctx context.Context, target *catalog.Process) {
 	kind := p.rt.probeWanted()
+	alone := false // No other server may be probing in full.
 	if kind == probeShort && time.Since(p.passed) >= fullProbeEvery {
-		kind = probeFull
+		kind, alone = probeFull, !p.passed.IsZero()
 	}
 	if kind == probeShort && p.address != target.Wire {
 		return
@@ -142,6 +143,12 @@ func (p *prober) step(ctx context.Context, target *catalog.Process) {
 		p.passed = time.Now()
 	}
 	p.rt.links.note(p.address, err == nil)
+	if err != nil && alone {
+		// The score starts when the others have woken, because a report far ahead of theirs would blame this server too.
+		p.rt.leases.noteUse()
+		_ = p.rt.cat.Challenge(ctx, target.ID) // The next failure challenges again.
+		return
+	}
 	p.judge(ctx, target, err)
 }
 
