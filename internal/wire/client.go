@@ -24,6 +24,7 @@ import (
 // ErrClosed after Close. All methods may be called concurrently.
 type Client struct {
 	links       []*link
+	forwarding  *link
 	node        atoll.NodeID
 	incarnation atoll.UUID
 	release     func()
@@ -83,7 +84,7 @@ func (c *Client) link(seg atoll.SegmentID) *link {
 // Append implements Node. It never waits for the peer.
 func (c *Client) Append(a *Append) {
 	size := a.Vec.Size()
-	if size < atoll.BlockSize || size > maxPayload || size%atoll.BlockSize != 0 {
+	if !validBatchSize(size) {
 		c.refuse(a, fmt.Errorf("batch of %d bytes: %w", size, atoll.ErrTooLarge))
 		return
 	}
@@ -116,6 +117,10 @@ func (c *Client) Append(a *Append) {
 	} else {
 		conn.out.signal()
 	}
+}
+
+func validBatchSize(size int) bool {
+	return size >= atoll.BlockSize && size <= maxPayload && size%atoll.BlockSize == 0
 }
 
 // refuse gives an append back at once.

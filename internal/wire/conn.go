@@ -29,6 +29,7 @@ type conn struct {
 	// receiving is the call whose payload is being read; only for the receiver.
 	receiving *call
 	progress  atomic.Uint64 // counts reads that gave bytes
+	chains    atomic.Bool   // The server has announced featureChains.
 
 	mu struct {
 		sync.Mutex // guards the fields below and the state of every call
@@ -206,6 +207,7 @@ func (c *conn) hello(stream net.Conn) error {
 	if w.cluster != o.cluster {
 		return fmt.Errorf("reach %s: it is of cluster %v, not %v: %w", o.addr, w.cluster, o.cluster, atoll.ErrIdentity)
 	}
+	c.chains.Store(w.features&featureChains != 0)
 	c.mu.Lock()
 	c.mu.up = true
 	c.mu.window = max(w.window, 2*maxPayload)
@@ -367,6 +369,7 @@ func (c *conn) slotLocked() *call {
 // freeLocked gives a slot back; its id is never used again.
 func (c *conn) freeLocked(k *call) {
 	c.returnLocked(k)
+	k.breakChain()
 	k.gen++
 	if k.gen == 0 {
 		k.gen = 1

@@ -21,13 +21,17 @@
 // the node that has finished it, write to the socket as far as that needs no
 // waiting (trySend). Its answer goes to the Append's Receiver.
 //
+// A Chain spares the sender's link. Each node gets its request directly, but
+// without the batch. That goes to the first node in parts, and each server
+// forwards a part as soon as it has it.
+//
 // Rules:
 //
 //	L1  A connection belongs to one cluster: both ends compare it first. Every
 //	    request names node and disk incarnation, and a server that does not
 //	    serve exactly these answers ErrIdentity. No cached binding can go stale.
 //	L2  When a connection is lost, everything outstanding ends with
-//	    ErrUnreachable and its outcome is unknown. Nothing is sent twice.
+//	    ErrUnreachable and its outcome is unknown. No request is sent twice.
 //	L3  Nothing is allocated for a length that was not checked against a limit.
 //	L4  Bytes of a caller are not touched after its call returned or its Append
 //	    came back, except through a reference on the Vec.
@@ -38,10 +42,14 @@
 //	    stop reading from the connection.
 //	L7  A peer that answers nothing for two seconds is given up, whatever TCP
 //	    thinks. A server that is receiving a request says so every second.
+//	L8  Only bytes are forwarded, and any part may be dropped. Order, identity and
+//	    answer are between the sender and each node. The sender keeps the batch
+//	    until each has reported it whole, and else sends it there itself.
 //
 // Locks: link.mu, conn.mu and sender.mu guard memory work only, and none is
 // taken while another is held. sender.writing comes before sender.mu, and only
-// the writing goroutine waits for it. Objects that hold channels belong to one link or
+// the writing goroutine waits for it. Chain.mu comes before all of them, and
+// appendOrder.mu is held across Node.Append. Objects that hold channels belong to one link or
 // session and are never shared through a process-wide pool, so that a bubble of
 // testing/synctest keeps its own.
 //

@@ -41,12 +41,24 @@ import (
 //	 0     2  code, 0 = welcome
 //	 2     2  length of the error's text
 //	 4     1  version to use from now on
-//	 5     3  0
+//	 5     1  features: bit 0 = takes EXPECT and PART. Others 0, and ignored
+//	 6     2  0
 //	 8     4  bytes that the client may have outstanding
 //	12     4  requests that the client may have outstanding
 //	16    16  cluster
 //	32    16  process that answers
 //	48        text
+//
+// EXPECT (type 30) is an APPEND of count blocks that come in frames of PART
+// (type 31, id 0), on any connection. When all have come, the server sends an
+// empty answer of type PART with the id of the EXPECT. The body of PART:
+//
+//	 0    16  segment
+//	16     8  epoch
+//	24     4  offset of the batch
+//	28     2  first block of the payload within the batch
+//	30     2  n, 1 to 5
+//	32   4*n  nodes: the receiver, then those to forward to
 //
 // PING (type 2) and its answer have no body. The body of every other request:
 //
@@ -106,6 +118,8 @@ const (
 
 	flagSum = 1 << 0
 
+	featureChains = 1 << 0
+
 	createReserve = 1 << 0
 	createReclaim = 1 << 1
 )
@@ -139,6 +153,8 @@ const (
 	mList    method = 27
 	mStat    method = 28
 	mVerify  method = 29
+	mExpect  method = 30
+	mPart    method = 31
 
 	answer = 0x80
 )
@@ -152,7 +168,7 @@ func (m method) String() string {
 		return "ping"
 	}
 	names := [...]string{"append", "create", "fence", "extend", "seal", "read", "fetch",
-		"index", "repair", "discard", "delete", "list", "stat", "verify"}
+		"index", "repair", "discard", "delete", "list", "stat", "verify", "expect", "part"}
 	if m >= mAppend && int(m-mAppend) < len(names) {
 		return names[m-mAppend]
 	}
@@ -162,7 +178,7 @@ func (m method) String() string {
 // carries reports whether a frame of this method may have a payload.
 func (m method) carries(reply bool) bool {
 	switch m {
-	case mAppend, mExtend, mRepair:
+	case mAppend, mExtend, mRepair, mPart:
 		return !reply
 	case mRead, mFetch, mIndex:
 		return reply
@@ -266,6 +282,7 @@ func (h *hello) decode(p []byte) error {
 type welcome struct {
 	err      error
 	version  uint8
+	features uint8
 	window   int // bytes
 	requests int
 	cluster  atoll.UUID
@@ -278,7 +295,7 @@ func (w *welcome) encode(p []byte) {
 	clear(p[:helloReplySize])
 	le.PutUint16(p[0:], codeOf(w.err))
 	le.PutUint16(p[2:], uint16(copy(p[helloReplySize:], errorText(w.err))))
-	p[4] = w.version
+	p[4], p[5] = w.version, w.features
 	le.PutUint32(p[8:], uint32(w.window))
 	le.PutUint32(p[12:], uint32(w.requests))
 	copy(p[16:], w.cluster[:])
@@ -294,7 +311,7 @@ func (w *welcome) decode(p []byte) error {
 		return shortBody(mHello, len(p))
 	}
 	w.err = errorOf(le.Uint16(p), string(p[helloReplySize:helloReplySize+text]))
-	w.version = p[4]
+	w.version, w.features = p[4], p[5]
 	w.window, w.requests = int(le.Uint32(p[8:])), int(le.Uint32(p[12:]))
 	copy(w.cluster[:], p[16:])
 	copy(w.process[:], p[32:])
@@ -369,7 +386,7 @@ func (r *response) size(m method) int {
 		return replySize + len(errorText(r.err))
 	}
 	switch m {
-	case mAppend:
+	case mAppend, mExpect:
 		return replySize + timesSize
 	case mFence:
 		return replySize + tailSize
@@ -393,7 +410,7 @@ func (r *response) encode(m method, p []byte) {
 	}
 	q := p[replySize:]
 	switch m {
-	case mAppend:
+	case mAppend, mExpect:
 		le.PutUint64(q[0:], uint64(r.queued))
 		le.PutUint64(q[8:], uint64(r.commit))
 	case mFence:
@@ -432,7 +449,7 @@ func (r *response) decode(m method, p []byte) error {
 	n := int(le.Uint32(p[4:]))
 	need := 0
 	switch m {
-	case mAppend:
+	case mAppend, mExpect:
 		need = timesSize
 	case mFence:
 		need = tailSize
@@ -447,7 +464,7 @@ func (r *response) decode(m method, p []byte) error {
 		return shortBody(m, len(p))
 	}
 	switch m {
-	case mAppend:
+	case mAppend, mExpect:
 		r.queued, r.commit = time.Duration(le.Uint64(q)), time.Duration(le.Uint64(q[8:]))
 	case mFence:
 		r.tail = getTail(q)

@@ -64,6 +64,13 @@ func golden() (names []string, frames map[string][]byte) {
 	frame("stat", mStat, true, reply(mStat, response{stat: Stat{cluster, 3, uuid(1), uuid(2), 4, 5, 6, 7, true, true, 8, 9}}), nil)
 	frame("verify", mVerify, true, reply(mVerify, response{verify: VerifyResult{5, []Run{{1, 2}}}}), nil)
 	frame("reserve", mCreate, false, ask(mCreate, request{epoch: 5, block: 77, count: createReserve}), nil)
+	w.err, w.features = nil, featureChains
+	wb = make([]byte, w.size())
+	w.encode(wb)
+	frame("features", mHello, true, wb, nil)
+	frame("expect", mExpect, false, ask(mExpect, request{epoch: 5, block: 77, count: 65}), nil)
+	frame("part", mPart, false, partBody(part{seg1, 5, 77, 32, []atoll.NodeID{3, 4}}), pattern(1, 2))
+	frame("receipt", mPart, true, nil, nil)
 	return names, frames
 }
 
@@ -208,6 +215,11 @@ func FuzzBody(f *testing.F) {
 		case method(m) == mHello:
 			var h hello
 			h.decode(p)
+		case method(m) == mPart:
+			var q part
+			if q.decode(p) == nil && !bytes.HasPrefix(p, partBody(q)) {
+				t.Fatalf("%x became %+v", p, q)
+			}
 		case reply:
 			fuzzResponse(t, method(m), p)
 		default:

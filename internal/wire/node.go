@@ -137,6 +137,9 @@ type Append struct {
 	Commit time.Duration // write and flush
 	User   uint64        // for the sender
 	Node   atoll.NodeID  // for the sender
+
+	chain *Chain // This chain waits for the receipt of the append, which is its hop.
+	hop   int
 }
 
 // Receiver takes answers in the goroutine that has them, which saves waking another.

@@ -35,6 +35,8 @@ type Peers struct {
 type peer struct {
 	links []*link
 	refs  int
+
+	forwarding *link // It carries the parts of other servers, so that no request waits behind them.
 }
 
 // NewPeers returns an empty Peers. It does not connect to anything.
@@ -51,7 +53,7 @@ func (p *Peers) Client(addr string, node atoll.NodeID, incarnation atoll.UUID) *
 	defer p.mu.Unlock()
 	e := p.mu.addrs[addr]
 	if e == nil {
-		e = &peer{}
+		e = &peer{forwarding: p.newLink(addr)}
 		for range max(p.o.Conns, 1) {
 			e.links = append(e.links, p.newLink(addr))
 		}
@@ -59,7 +61,7 @@ func (p *Peers) Client(addr string, node atoll.NodeID, incarnation atoll.UUID) *
 	}
 	e.refs++
 	release := sync.OnceFunc(func() { p.release(addr, e) })
-	return &Client{links: e.links, node: node, incarnation: incarnation, release: release}
+	return &Client{links: e.links, forwarding: e.forwarding, node: node, incarnation: incarnation, release: release}
 }
 
 func (p *Peers) newLink(addr string) *link {
@@ -101,6 +103,7 @@ func (p *Peers) release(addr string, e *peer) {
 }
 
 func (e *peer) close() {
+	e.forwarding.close()
 	for _, l := range e.links {
 		l.close()
 	}

@@ -45,6 +45,10 @@ func (c *conn) receiveOne() error {
 	if !h.reply {
 		return fmt.Errorf("a %v that is not a reply: %w", h.method, atoll.ErrCorrupt)
 	}
+	if h.method == mPart {
+		c.receipt(h.id)
+		return nil
+	}
 	k := c.claim(&h)
 	if k == nil {
 		_, err = c.br.Discard(h.payload)
@@ -94,15 +98,23 @@ func readBody(br *bufio.Reader, h *header, p []byte) ([]byte, error) {
 func (c *conn) claim(h *header) *call {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	index := uint32(h.id)
+	k := c.waitingLocked(h.id, h.method)
+	if k != nil {
+		k.state = receiving
+	}
+	return k
+}
+
+// waitingLocked returns the call with an id and method if it waits for its answer, or nil.
+func (c *conn) waitingLocked(id uint64, m method) *call {
+	index := uint32(id)
 	if int64(index) >= int64(len(c.mu.calls)) {
 		return nil
 	}
 	k := c.mu.calls[index]
-	if k.id() != h.id || k.state != waiting || k.method != h.method {
+	if k.id() != id || k.state != waiting || k.method != m {
 		return nil
 	}
-	k.state = receiving
 	return k
 }
 
@@ -112,7 +124,7 @@ func (c *conn) finishAppend(k *call, err error) {
 	if err != nil {
 		a.Err = c.unreachable(err)
 	}
-	c.link.o.metrics.called(mAppend, a.Err, k.start)
+	c.link.o.metrics.called(k.method, a.Err, k.start)
 	c.mu.Lock()
 	c.freeLocked(k)
 	c.mu.Unlock()

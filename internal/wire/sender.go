@@ -44,6 +44,8 @@ type item struct {
 	vec  *host.Vec
 	buf  *host.Buffer
 	cost int // told by flush once it is written
+
+	skip, size int // The payload is this range of vec.
 }
 
 // gatherSize is how much is copied together for a connection that cannot write
@@ -79,14 +81,27 @@ func (s *sender) begin(n int) []byte {
 // commit queues the frame that begin made room for, and gives the lock back. It
 // takes over one reference on vec or buf, whose lengths h.payload tells.
 func (s *sender) commit(p []byte, h *header, vec *host.Vec, buf *host.Buffer, cost int) {
+	s.commitItem(p, h, item{vec: vec, buf: buf, cost: cost})
+}
+
+// commitItem is commit for a payload that may begin inside its Vec.
+func (s *sender) commitItem(p []byte, h *header, it item) {
+	it.ctl, it.size = len(p), h.payload
 	h.body = len(p) - headerSize
 	if h.body > 0 {
 		h.bodyCRC = checksum(p[headerSize:])
 	}
 	encodeHeader(p, h)
-	s.mu.items = append(s.mu.items, item{len(p), vec, buf, cost})
+	s.mu.items = append(s.mu.items, it)
 	s.mu.payload += h.payload
 	s.mu.Unlock()
+}
+
+// queued returns the bytes of payload that no write has taken yet.
+func (s *sender) queued() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.payload
 }
 
 // signal makes the writing goroutine look at the queue.
@@ -185,8 +200,8 @@ func (s *sender) arrange() (bytes int) {
 		s.slices = append(s.slices, s.ctl[from:to])
 		from = to
 		if it.vec != nil {
-			s.slices = append(s.slices, it.vec.Slices()...)
-			bytes += it.vec.Size()
+			s.slices = appendRange(s.slices, it.vec.Slices(), it.skip, it.size)
+			bytes += it.size
 		} else {
 			s.slices = append(s.slices, it.buf.Bytes())
 			bytes += len(it.buf.Bytes())

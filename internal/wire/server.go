@@ -22,6 +22,9 @@ type ServerOptions struct {
 	// Lookup finds a node of this process and the incarnation of its disk. It is
 	// called for every request, by many goroutines, and must be quick.
 	Lookup func(atoll.NodeID) (n Node, incarnation atoll.UUID, ok bool)
+	// Forward finds a node of another member of the cluster, and must be quick too. If it is nil, the server takes no
+	// part in chains.
+	Forward func(atoll.NodeID) (*Client, bool)
 
 	Window   int           // bytes outstanding per connection; 0 = 64 MiB
 	Requests int           // requests outstanding per connection; 0 = 1024
@@ -65,6 +68,8 @@ type Server struct {
 	o    ServerOptions
 	wg   sync.WaitGroup
 	done chan struct{} // closed by Close
+
+	batches assembler
 
 	mu struct {
 		sync.Mutex // guards the fields below
@@ -112,6 +117,7 @@ func (s *Server) Close() error {
 	})
 	s.wg.Wait()
 	hurry.Stop()
+	s.batches.abandon(func(*assembly) bool { return true })
 	if err != nil && !errors.Is(err, net.ErrClosed) {
 		return fmt.Errorf("close listener %v: %w", s.o.Listener.Addr(), err)
 	}
@@ -190,6 +196,7 @@ func (s *Server) watch() {
 		all := s.listLocked()
 		s.mu.Unlock()
 		now := time.Now()
+		s.batches.abandon(func(b *assembly) bool { return now.After(b.deadline) })
 		for _, c := range all {
 			c.check(now)
 		}

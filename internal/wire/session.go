@@ -46,6 +46,9 @@ type session struct {
 	draining atomic.Bool
 	ended    atomic.Bool // no more jobs come
 
+	order    appendOrder
+	hasParts atomic.Bool // A part has begun since the last ping.
+
 	heard    atomic.Int64 // bytes received
 	lastSeen int64        // of the watcher
 	lastTime time.Time    // of the watcher
@@ -98,6 +101,7 @@ func (c *session) run() {
 	if !c.draining.Load() {
 		c.kill()
 	}
+	c.srv.batches.abandon(func(b *assembly) bool { return b.session == c })
 	close(c.work)
 	c.wg.Wait()
 	c.ended.Store(true)
@@ -126,8 +130,8 @@ func (c *session) drain() {
 // takes nothing of what is being sent. Only the server's watcher calls it.
 func (c *session) check(now time.Time) {
 	heard := c.heard.Load()
-	if heard != c.lastSeen && c.used.Load() > 0 {
-		c.pong(0) // On a full link the peer's pings wait behind its payloads (L7).
+	if heard != c.lastSeen && (c.used.Load() > 0 || c.hasParts.Load()) {
+		c.notify(mPing, 0) // On a full link the peer's pings wait behind its payloads (L7).
 	}
 	if heard != c.lastSeen || c.used.Load() > 0 {
 		c.lastSeen, c.lastTime = heard, now
@@ -178,6 +182,9 @@ func (c *session) hello() error {
 		return err
 	}
 	w := welcome{version: version, window: o.Window, requests: o.Requests, cluster: o.Cluster, process: o.Process}
+	if o.Forward != nil {
+		w.features = featureChains
+	}
 	switch {
 	case m.cluster != o.Cluster:
 		w.err = fmt.Errorf("this is cluster %v, not %v: %w", o.Cluster, m.cluster, atoll.ErrIdentity)
@@ -219,22 +226,29 @@ func (c *session) receive() error {
 		if err != nil {
 			return err
 		}
-		if h.reply || h.method == mHello {
+		unannounced := c.srv.o.Forward == nil && (h.method == mExpect || h.method == mPart)
+		if h.reply || h.method == mHello || unannounced {
 			return fmt.Errorf("%v out of place: %w", h.method, atoll.ErrCorrupt)
 		}
-		if h.method == mPing {
-			c.pong(h.id)
-			continue
+		switch h.method {
+		case mPing:
+			c.hasParts.Store(false)
+			c.notify(mPing, h.id)
+		case mPart:
+			err = c.receivePart(&h, body)
+		default:
+			err = c.request(&h, body)
 		}
-		if err := c.request(&h, body); err != nil {
+		if err != nil {
 			return err
 		}
 	}
 }
 
-func (c *session) pong(id uint64) {
+// notify sends an answer that has no body.
+func (c *session) notify(m method, id uint64) {
 	if p := c.out.begin(0); p != nil {
-		c.out.commit(p, &header{method: mPing, reply: true, id: id}, nil, nil, 0)
+		c.out.commit(p, &header{method: m, reply: true, id: id}, nil, nil, 0)
 		c.out.signal()
 	}
 }
@@ -256,6 +270,11 @@ func (c *session) request(h *header, body []byte) error {
 	}
 	if refused == nil && h.method == mAppend {
 		return c.append(j, h)
+	}
+	if refused == nil && h.method == mExpect {
+		c.startAppend(j, nil)
+		c.srv.batches.expect(c, j)
+		return nil
 	}
 	if h.payload > 0 {
 		if err := c.payload(j, h); err != nil {
@@ -322,10 +341,10 @@ func (c *session) unreserve(cost int) {
 	}
 }
 
-// answerRoom is how large the payload of the answer may be.
+// answerRoom is how large the payload of the answer may be, or the batch of an EXPECT.
 func answerRoom(j *job) int {
 	switch j.method {
-	case mRead, mIndex:
+	case mRead, mIndex, mExpect:
 		return j.req.count * atoll.BlockSize
 	case mFetch:
 		return maxPayload
@@ -339,10 +358,10 @@ func answerRoom(j *job) int {
 func (c *session) prepare(j *job, h *header) error {
 	r := &j.req
 	switch j.method {
-	case mRead:
+	case mRead, mExpect:
 		if r.count < 1 || r.count > maxPayload/atoll.BlockSize {
 			r.count = 0
-			return fmt.Errorf("read of %d blocks: %w", r.count, atoll.ErrTooLarge)
+			return fmt.Errorf("%v of %d blocks: %w", j.method, r.count, atoll.ErrTooLarge)
 		}
 	case mIndex:
 		r.count = min(r.count, maxPayload/atoll.BlockSize)
@@ -384,13 +403,20 @@ func (c *session) append(j *job, h *header) error {
 		}
 		left -= n
 	}
+	c.startAppend(j, vec)
+	return nil
+}
+
+// startAppend gives a batch to the node in its turn. For an EXPECT, vec is nil.
+func (c *session) startAppend(j *job, vec *host.Vec) {
 	a := &j.app
 	a.Seg, a.Epoch, a.Offset = j.req.seg, j.req.epoch, j.req.block
 	a.Vec, a.Done, a.Node = vec, c.done, j.req.node
 	a.Err, a.Queued, a.Commit = nil, 0, 0
 	a.Receiver, a.Alone = c, c.appends.Add(1) == 1 && c.br.Buffered() == 0
-	j.node.Append(a)
-	return nil
+	if !c.order.hold(j) {
+		j.node.Append(a)
+	}
 }
 
 // payload reads and checks the payload of a request.

@@ -1,0 +1,122 @@
+package wire
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
+)
+
+// maxUnexpected bounds the bytes of parts that a server keeps without their EXPECT.
+const maxUnexpected = 16 << 20
+
+var errIncomplete = fmt.Errorf("wait for the parts of a batch: %w", atoll.ErrTimeout)
+
+// assembler puts batches together from their parts, on whichever connections those come.
+type assembler struct {
+	mu         sync.Mutex // mu guards the fields below, and the assemblies in batches.
+	batches    map[batchID]*assembly
+	unexpected int // The batches without a job hold this many bytes.
+}
+
+type batchID struct {
+	replica replicaID
+	epoch   atoll.Epoch
+	offset  atoll.BlockNo
+}
+
+// assembly is a batch that lacks parts, or its EXPECT.
+type assembly struct {
+	vec      *host.Vec
+	deadline time.Time
+	session  *session
+	job      *job // job is nil until the EXPECT has come.
+}
+
+// expect has a job completed when its batch is whole.
+func (as *assembler) expect(c *session, j *job) {
+	id := batchID{j.replica(), j.req.epoch, j.req.block}
+	as.mu.Lock()
+	b := as.openLocked(id)
+	if b.job != nil {
+		as.mu.Unlock()
+		c.complete(j, nil, fmt.Errorf("expect block %d of segment %v again: %w", id.offset, id.replica.seg, atoll.ErrBusy))
+		return
+	}
+	as.unexpected -= b.vec.Size()
+	b.session, b.job, b.deadline = c, j, time.Now().Add(atoll.RequestTimeout)
+	whole := as.takeWholeLocked(id)
+	as.mu.Unlock()
+	if whole {
+		c.complete(j, b.vec, nil)
+	}
+}
+
+// add keeps a part if it is the next of its batch. Any other is a duplicate, or follows one that was lost.
+func (as *assembler) add(p *part, buf *host.Buffer) {
+	id := batchID{replicaID{p.route[0], p.seg}, p.epoch, p.offset}
+	as.mu.Lock()
+	held, expected := 0, false
+	if b, ok := as.batches[id]; ok {
+		held, expected = b.vec.Size(), b.job != nil
+	}
+	fits := expected || as.unexpected+len(buf.Bytes()) <= maxUnexpected
+	if !fits || held != p.first*atoll.BlockSize {
+		as.mu.Unlock()
+		return
+	}
+	if !expected {
+		as.unexpected += len(buf.Bytes())
+	}
+	b := as.openLocked(id)
+	b.vec.Add(buf, buf.Bytes())
+	whole := as.takeWholeLocked(id)
+	as.mu.Unlock()
+	if whole {
+		b.session.complete(b.job, b.vec, nil)
+	}
+}
+
+func (as *assembler) openLocked(id batchID) *assembly {
+	if as.batches == nil {
+		as.batches = map[batchID]*assembly{}
+	}
+	if as.batches[id] == nil {
+		as.batches[id] = &assembly{vec: host.NewVec(), deadline: time.Now().Add(chainTimeout)}
+	}
+	return as.batches[id]
+}
+
+// takeWholeLocked reports whether a batch is whole, and then leaves it to the caller.
+func (as *assembler) takeWholeLocked(id batchID) bool {
+	b := as.batches[id]
+	whole := b.job != nil && b.vec.Size() >= b.job.req.count*atoll.BlockSize
+	if whole {
+		delete(as.batches, id)
+	}
+	return whole
+}
+
+// abandon drops the batches that match, and fails their jobs.
+func (as *assembler) abandon(match func(*assembly) bool) {
+	var failed []*assembly
+	as.mu.Lock()
+	for id, b := range as.batches {
+		if !match(b) {
+			continue
+		}
+		if b.job == nil {
+			as.unexpected -= b.vec.Size()
+		} else {
+			failed = append(failed, b)
+		}
+		b.vec.Release()
+		delete(as.batches, id)
+	}
+	as.mu.Unlock()
+	for _, b := range failed {
+		b.session.complete(b.job, nil, errIncomplete)
+	}
+}

@@ -1,0 +1,190 @@
+package wire
+
+import (
+	"hash/crc32"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
+)
+
+const (
+	// A batch may take forwardDelay from the first node to the last, plus twice its time to the first. Writers keep the
+	// queue of a full link shorter than that.
+	forwardDelay = 500 * time.Millisecond
+	// chainTimeout bounds the time from the sender to the last node.
+	chainTimeout = 3 * time.Second
+)
+
+// Hop is one node of a chain, and the append that it answers.
+type Hop struct {
+	Client *Client
+	Append *Append
+}
+
+// Chain is a batch whose bytes pass from node to node (L8). Its methods may be called concurrently.
+type Chain struct {
+	batch      part
+	partBlocks int
+	conns      []*conn
+	began      time.Time
+	timer      *time.Timer // It calls fallBack.
+	broken     func(hop int)
+
+	mu      sync.Mutex  // mu guards the fields below.
+	vec     *host.Vec   // vec is nil once no node waits for another.
+	reached []time.Time // Each node got the batch at this time, or was sent it directly.
+}
+
+// AppendChain is like Append of the same batch at each hop, but sends its bytes only to the first, in parts of
+// partBlocks. If they do not reach a hop in time, it calls broken with that hop's index, and sends them directly.
+// It returns nil, and starts nothing, unless each hop is connected to a server that knows chains.
+func AppendChain(hops []Hop, partBlocks int, broken func(hop int)) *Chain {
+	a := hops[0].Append
+	if !validBatchSize(a.Vec.Size()) {
+		return nil
+	}
+	ch := &Chain{
+		batch: part{seg: a.Seg, epoch: a.Epoch, offset: a.Offset}, partBlocks: partBlocks,
+		began: time.Now(), broken: broken, reached: make([]time.Time, len(hops)),
+	}
+	for _, hop := range hops {
+		conn, err := hop.Client.link(a.Seg).current()
+		if err != nil || !conn.chains.Load() {
+			return nil
+		}
+		ch.conns, ch.batch.route = append(ch.conns, conn), append(ch.batch.route, hop.Client.node)
+	}
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	ch.vec, ch.timer = a.Vec.Retain(), time.AfterFunc(chainTimeout, ch.fallBack)
+	ch.reached[0] = ch.began
+	for i, hop := range hops {
+		if err := ch.expect(i, hop); err != nil {
+			ch.reached[i] = ch.began // Its server still forwards the parts.
+			hop.Client.refuse(hop.Append, err)
+		}
+	}
+	ch.send(ch.conns[0], ch.batch.route)
+	ch.finishIfReached()
+	return ch
+}
+
+// Age returns how long the answer has been up to a hop's node. It is 0 while that node waits for another.
+func (ch *Chain) Age(hop int) time.Duration {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	if ch.reached[hop].IsZero() {
+		return 0
+	}
+	return time.Since(ch.reached[hop])
+}
+
+// expect starts a hop's append. It counts against the connection's window like one that has its payload.
+func (ch *Chain) expect(i int, hop Hop) error {
+	conn, size := ch.conns[i], ch.vec.Size()
+	hop.Append.chain, hop.Append.hop = ch, i
+	_, id, _, err := conn.register(mExpect, size+minCost, hop.Append, nil)
+	if err != nil {
+		return err
+	}
+	r := request{
+		node: hop.Client.node, incarnation: hop.Client.incarnation, timeout: atoll.RequestTimeout,
+		seg: ch.batch.seg, epoch: ch.batch.epoch, block: ch.batch.offset, count: size / atoll.BlockSize,
+	}
+	frame := conn.out.begin(requestSize)
+	if frame == nil {
+		return nil // The connection's end ends the request.
+	}
+	r.encode(frame[headerSize:])
+	conn.out.commit(frame, &header{method: mExpect, id: id}, nil, nil, 0)
+	conn.out.signal()
+	return nil
+}
+
+// send queues all parts of the batch for the nodes of a route.
+func (ch *Chain) send(conn *conn, route []atoll.NodeID) {
+	var payload [][]byte
+	p, blocks := ch.batch, ch.vec.Size()/atoll.BlockSize
+	for p.route = route; p.first < blocks; p.first += ch.partBlocks {
+		skip := p.first * atoll.BlockSize
+		h := header{method: mPart, sum: true, payload: min(ch.partBlocks, blocks-p.first) * atoll.BlockSize}
+		payload = appendRange(payload[:0], ch.vec.Slices(), skip, h.payload)
+		for _, b := range payload {
+			h.dataCRC = crc32.Update(h.dataCRC, castagnoli, b)
+		}
+		frame := conn.out.begin(p.size())
+		if frame == nil {
+			return
+		}
+		p.encode(frame[headerSize:])
+		conn.out.commitItem(frame, &h, item{vec: ch.vec.Retain(), skip: skip})
+		conn.out.signal()
+	}
+}
+
+// arrived notes that a hop's server has all parts.
+func (ch *Chain) arrived(hop int) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	if ch.vec == nil {
+		return
+	}
+	if hop == 0 {
+		took := time.Since(ch.began)
+		ch.timer.Reset(min(forwardDelay+2*took, chainTimeout-took))
+		return
+	}
+	ch.reached[hop] = time.Now()
+	ch.finishIfReached()
+}
+
+// fallBack sends the batch directly to the nodes that still wait for it.
+func (ch *Chain) fallBack() {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	if ch.vec == nil {
+		return
+	}
+	ch.broken(slices.IndexFunc(ch.reached, time.Time.IsZero))
+	for i, conn := range ch.conns {
+		if ch.reached[i].IsZero() {
+			ch.send(conn, ch.batch.route[i:i+1])
+			ch.reached[i] = time.Now()
+		}
+	}
+	ch.finishIfReached()
+}
+
+func (ch *Chain) finishIfReached() {
+	if !slices.ContainsFunc(ch.reached, time.Time.IsZero) {
+		ch.timer.Stop()
+		ch.vec.Release()
+		ch.vec = nil
+	}
+}
+
+// receipt takes a server's word that it has all parts for an EXPECT.
+func (c *conn) receipt(id uint64) {
+	var ch *Chain
+	var hop int
+	c.mu.Lock()
+	k := c.waitingLocked(id, mExpect)
+	if k != nil {
+		ch, hop = k.app.chain, k.app.hop
+		k.app.chain = nil
+	}
+	c.mu.Unlock()
+	if ch != nil {
+		ch.arrived(hop)
+	}
+}
+
+// breakChain has the chain of an EXPECT that ends without a receipt fall back at once. It takes no lock.
+func (k *call) breakChain() {
+	if k.method == mExpect && k.app.chain != nil {
+		k.app.chain.timer.Reset(0)
+	}
+}

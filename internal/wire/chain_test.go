@@ -1,0 +1,97 @@
+package wire
+
+import (
+	"errors"
+	"io"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+func partBody(p part) []byte {
+	body := make([]byte, p.size())
+	p.encode(body)
+	return body
+}
+
+func partFrame(offset atoll.BlockNo, first int, payload []byte, route ...atoll.NodeID) []byte {
+	return frameOf(header{method: mPart, sum: true, dataCRC: checksum(payload)}, partBody(part{seg1, 1, offset, first, route}), payload)
+}
+
+// newChainRig serves a node with one segment, and has nobody to forward to.
+func newChainRig(t *testing.T) *rig {
+	r := newRig(t, "pipe", func(o *ServerOptions) { o.Forward = func(atoll.NodeID) (*Client, bool) { return nil, false } })
+	must(t, r.client(1).Create(t.Context(), seg1, 1, 1024))
+	return r
+}
+
+func sendFrame(t *testing.T, c net.Conn, frame []byte) {
+	t.Helper()
+	_, err := c.Write(frame)
+	must(t, err)
+	synctest.Wait()
+}
+
+// expectBatch sends an EXPECT of two blocks, and returns the error in its answer.
+func expectBatch(t *testing.T, c net.Conn, offset atoll.BlockNo) error {
+	sendFrame(t, c, requestFrame(mExpect, 1, request{seg: seg1, epoch: 1, block: offset, count: 2}, nil))
+	for p := make([]byte, headerSize+replySize+maxText); ; {
+		_, err := io.ReadFull(c, p[:headerSize])
+		must(t, err)
+		h, err := decodeHeader(p)
+		must(t, err)
+		if h.method == mExpect {
+			var res response
+			_, err = io.ReadFull(c, p[:h.body])
+			must(t, errors.Join(err, res.decode(mExpect, p[:h.body])))
+			return res.err
+		}
+	}
+}
+
+func TestPartsBeforeTheirRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newChainRig(t)
+		forwarder, primary, batch := rawHello(t, r), rawHello(t, r), pattern(1, 2)
+		must(t, primary.SetDeadline(time.Time{}))
+		for _, first := range []int{1, 0, 0, 1, 1} {
+			sendFrame(t, forwarder, partFrame(0, first, batch[first*atoll.BlockSize:][:atoll.BlockSize], 1, 9))
+		}
+		equal(t, "without a request", r.nodes[1].bytes(seg1), nil)
+		must(t, expectBatch(t, primary, 0))
+
+		_, err := r.client(1).Fence(t.Context(), seg1, 2)
+		must(t, err)
+		sendFrame(t, forwarder, partFrame(2, 0, batch, 1))
+		if err := expectBatch(t, primary, 2); !errors.Is(err, atoll.ErrFenced) {
+			t.Errorf("behind a fence: %v", err)
+		}
+		if err := expectBatch(t, primary, 2); !errors.Is(err, atoll.ErrTimeout) {
+			t.Errorf("without parts: %v", err)
+		}
+		equal(t, "the segment", r.nodes[1].bytes(seg1), batch)
+	})
+}
+
+func TestUnexpectedPartsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newChainRig(t)
+		c, batches := rawHello(t, r), &r.server.batches
+		expectHeld := func(want int) {
+			batches.mu.Lock()
+			defer batches.mu.Unlock()
+			if batches.unexpected != want || len(batches.batches) != want>>20 {
+				t.Errorf("%d bytes in %d batches, want %d", batches.unexpected, len(batches.batches), want)
+			}
+		}
+		for offset := range atoll.BlockNo(20) {
+			sendFrame(t, c, partFrame(offset, 0, make([]byte, 1<<20), 1))
+		}
+		expectHeld(maxUnexpected)
+		time.Sleep(2 * chainTimeout)
+		expectHeld(0)
+	})
+}
