@@ -369,11 +369,12 @@ func (s *Server) openMembers(_, bg context.Context) error {
 		Self:           func() atoll.UUID { return s.session().ID() },
 		Dial:           func(n catalog.Node) wire.Node { return peers.Client(n.Addr, n.ID, n.Incarnation) },
 		ReplicaTimeout: s.replicaTimeout,
+		ChainBlocks:    s.opts.Machine.ChainBlocks,
 	})
 	s.onStop(s.nodes.Close)
 	s.newDisks()
 	data := wire.Serve(wire.ServerOptions{
-		Listener: m.Wire, Cluster: s.cluster.ID, Lookup: s.disks.Lookup, Log: s.log, Metrics: s.metrics.wire,
+		Listener: m.Wire, Cluster: s.cluster.ID, Lookup: s.disks.Lookup, Forward: s.nodes.Remote, Log: s.log, Metrics: s.metrics.wire,
 	})
 	s.onStop(data.Close)
 	return nil

@@ -22,6 +22,9 @@ type nodeView interface {
 	expendable(node atoll.NodeID, appends bool) bool
 	// siblings reports whether two different nodes belong to one server.
 	siblings(a, b atoll.NodeID) bool
+	// sinceForwarded returns the time since a replica stopped waiting for another to forward a batch: 0 while it waits,
+	// and the longest duration if it never did.
+	sinceForwarded(batch uint64, replica int) time.Duration
 }
 
 // tick looks for what is late.
@@ -114,6 +117,9 @@ func (c *writerCore) suspectLate(s *coreSeg, answered uint8, asked time.Duration
 			continue
 		}
 		silence := min(c.awake-c.awaitedSince(node, asked, age >= c.cfg.silent), c.cfg.nodes.silence(node))
+		if s == c.cur {
+			silence = min(silence, c.sinceForwarded(i))
+		}
 		longest = max(longest, silence)
 		stillStalled := silence >= 2*c.cfg.hard && c.cfg.nodes.expendable(node, s == c.cur)
 		if silence >= c.cfg.stall || stillStalled {
@@ -139,6 +145,15 @@ func (c *writerCore) suspectLate(s *coreSeg, answered uint8, asked time.Duration
 		c.suspect(node, err)
 	}
 	return late
+}
+
+// sinceForwarded is that of nodeView, for the oldest batch that a replica lacks. There must be one.
+func (c *writerCore) sinceForwarded(replica int) time.Duration {
+	no := c.firstNo
+	for c.batch(no).durable&(1<<replica) != 0 {
+		no++
+	}
+	return c.cfg.nodes.sinceForwarded(no, replica)
 }
 
 // pick returns the nodes of the replicas in a mask.

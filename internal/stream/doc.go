@@ -8,7 +8,8 @@
 // and sends again what was not acknowledged.
 //
 // A goroutine of the writer's does the work, or the appender's own while appends
-// come one by one (direct.go).
+// come one by one (direct.go). The bytes of a large batch pass from replica to
+// replica, but each replica still gets its own request and answers it (chain.go).
 //
 // Recover is what a new owner runs over the segments that the old one left
 // unsealed: it fences all copies, finds the length that holds every
@@ -40,6 +41,7 @@
 //	W6 A segment gets fewer replicas, hosts or racks than the cluster allows only
 //	   for nodes that are down, have refused a request, or have made no progress
 //	   for the replica timeout. No batch goes to fewer replicas than the minimum.
+//	   The wait for a forwarded batch does not count against its receiver.
 //	R1 A length counts as evidence only with grade Torn or better, or Absent
 //	   (length 0). A lone answer counts only when it is Clean, or Absent for a
 //	   tentative segment. Such a segment takes no batch until the catalog has

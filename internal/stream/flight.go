@@ -18,6 +18,7 @@ type flight struct {
 	batch   uint64
 	seg     *writerSeg
 	vec     *host.Vec
+	chain   *wire.Chain // chain is nil if each replica was sent the batch directly.
 	end     atoll.BlockNo
 	pending int           // copies that have not answered
 	queued  time.Duration // of its oldest entry
@@ -65,13 +66,14 @@ func (w *Writer) send(fx effect) {
 			Alone: w.staged.wanted, Receiver: receiver,
 		}
 	}
+	f.chain = w.opts.Nodes.startChain(f)
 	if w.stage(s, f) {
 		return
 	}
 	// Remote nodes come first: they have the longer way, and may be written to from here.
 	for _, local := range [...]bool{false, true} {
 		for i, node := range s.nodes {
-			if _, direct := node.(wire.Direct); direct == local {
+			if _, direct := node.(wire.Direct); direct == local && f.hop(i) < 0 {
 				node.Append(&f.appends[i])
 			}
 		}

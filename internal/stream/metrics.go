@@ -14,6 +14,7 @@ type Metrics struct {
 	batches, entries, bytes prometheus.Counter
 	rolls, breaks, suspects prometheus.Counter
 	short                   prometheus.Counter
+	chained, chainFallbacks prometheus.Counter
 	hedges, failovers       prometheus.Counter
 	rebuilds, encoded       prometheus.Counter
 	repairs, repairFailures prometheus.Counter
@@ -41,6 +42,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		batches:        counter("append_batches_total", "Batches acknowledged."),
 		entries:        counter("append_entries_total", "Entries acknowledged."),
 		bytes:          counter("append_bytes_total", "Payload bytes acknowledged, counted once for all replicas."),
+		chained:        counter("append_chained_bytes_total", "Payload bytes sent to one replica, which forwards them to the others."),
+		chainFallbacks: counter("append_chain_fallbacks_total", "Batches sent directly because they were not forwarded in time."),
 		rolls:          counter("segment_rolls_total", "Segments opened for writing."),
 		breaks:         counter("segment_breaks_total", "Segments sealed early because a replica failed or was too slow."),
 		suspects:       counter("node_suspicions_total", "Times that a node failed or was too slow for a writer."),

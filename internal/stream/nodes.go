@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,8 @@ type NodesOptions struct {
 	ReplicaTimeout func() time.Duration
 	// Self returns the id of this process in the catalog. It may be nil.
 	Self func() atoll.UUID
+	// ChainBlocks is the size of the smallest batch that passes from replica to replica; 0 means 256 KiB.
+	ChainBlocks int
 	// Seed makes the choices of Pick repeatable; 0 means a random one.
 	Seed    uint64
 	Log     *slog.Logger
@@ -67,6 +70,9 @@ type Nodes struct {
 	timeout      func() time.Duration
 	progress     sync.Map     // progress maps the id of a node to its *progress.
 	acknowledged atomic.Int64 // A writer last acknowledged a batch at this time of now.
+
+	chainBlocks int
+	chainPauses sync.Map // See pauseOf.
 
 	completions sync.Map // It holds a semaphore for each node; see completing.
 
@@ -115,7 +121,7 @@ func NewNodes(o NodesOptions) *Nodes {
 	}
 	n := &Nodes{
 		catalog: o.Catalog, dial: o.Dial, log: o.Log, metrics: o.Metrics, timeout: o.ReplicaTimeout, self: o.Self,
-		epoch: time.Now(), repairs: make(chan repairJob, 64),
+		epoch: time.Now(), repairs: make(chan repairJob, 64), chainBlocks: cmp.Or(o.ChainBlocks, defaultChainBlocks),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.mu.peers = make(map[atoll.NodeID]*peer)

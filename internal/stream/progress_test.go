@@ -24,6 +24,8 @@ func (spareNodes) replaceable([]atoll.NodeID) bool    { return true }
 func (spareNodes) expendable(atoll.NodeID, bool) bool { return false }
 func (spareNodes) siblings(_, _ atoll.NodeID) bool    { return false }
 
+func (spareNodes) sinceForwarded(uint64, int) time.Duration { return -never }
+
 // timedAppend returns the nodes that got an entry, and how long it took.
 func timedAppend(t *testing.T, c *fakeCluster, w *Writer) ([]atoll.NodeID, time.Duration) {
 	t.Helper()

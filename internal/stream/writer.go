@@ -157,6 +157,7 @@ type writerSeg struct {
 	cipher   crypt.Segment
 	progress []*progress
 	windows  []*qos.Window
+	chain    []int // Large batches pass through the replicas with these indexes.
 }
 
 // restarted reports whether another process runs one of the segment's nodes by now.
@@ -614,6 +615,7 @@ func (w *Writer) register(ev *event) {
 	if w.opts.Cipher != nil {
 		s.cipher = w.opts.Cipher(s.id)
 	}
+	s.chain = w.opts.Nodes.chainOf(s)
 	w.segs = append(w.segs, s)
 }
 

@@ -1,0 +1,276 @@
+package stream
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/wire"
+)
+
+const (
+	linkRate    = 100e6 / 8
+	largeBlocks = 255
+)
+
+// linkedCluster is a fakeCluster with each node in a server of its own. Server 0 has no node.
+type linkedCluster struct {
+	*fakeCluster
+	net   *hosttest.Net
+	views []*Nodes
+	links [5][5]testLink // The indexes are the server that dials, and its peer.
+}
+
+// testLink counts what is sent, and can delay or damage it.
+type testLink struct {
+	sent          atomic.Int64
+	slow, damages atomic.Bool
+}
+
+type linkedNet struct {
+	host.Net
+	links *[5]testLink
+}
+
+func (n linkedNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := n.Net.Dial(ctx, addr)
+	return linkedConn{c, &n.links[addr[len("host")]-'0']}, err
+}
+
+type linkedConn struct {
+	net.Conn
+	link *testLink
+}
+
+func (c linkedConn) Write(p []byte) (int, error) {
+	if c.link.slow.Load() {
+		time.Sleep(20 * time.Duration(len(p)) * time.Second / linkRate)
+	}
+	if c.link.damages.Load() && len(p) > atoll.BlockSize {
+		p = bytes.Clone(p)
+		p[len(p)/2]++
+	}
+	c.link.sent.Add(int64(len(p)))
+	return c.Conn.Write(p)
+}
+
+// newLinkedCluster has a copyset of nodes 1 to 3, and a spare node. The server numbered old knows no chains.
+func newLinkedCluster(t *testing.T, old int) *linkedCluster {
+	c := &linkedCluster{fakeCluster: newFakeCluster(t, 4), net: hosttest.NewNet(1)}
+	c.net.SetBandwidth(linkRate)
+	for id := range c.nodes {
+		c.editNode(id, func(rec *catalog.Node) { rec.Addr = rec.Host + ":1" })
+	}
+	c.state.Copysets[1] = catalog.Copyset{ID: 1, Nodes: []atoll.NodeID{1, 2, 3}}
+	c.state.Processes = map[atoll.UUID]catalog.Process{}
+	for i := range c.links {
+		name, self, node := fmt.Sprint("host", i), atoll.UUID{byte(i)}, c.nodes[atoll.NodeID(i)]
+		c.state.Processes[self] = catalog.Process{Host: name}
+		peers := wire.NewPeers(wire.PeersOptions{Net: linkedNet{c.net.Node(name), &c.links[i]}})
+		view := NewNodes(NodesOptions{
+			Catalog: c, Seed: 1, Self: func() atoll.UUID { return self },
+			Dial: func(rec catalog.Node) wire.Node { return peers.Client(rec.Addr, rec.ID, rec.Incarnation) },
+		})
+		t.Cleanup(func() { view.Close() })
+		c.views = append(c.views, view)
+		if node == nil {
+			continue
+		}
+		view.AddLocal(node.id, node)
+		l, err := c.net.Node(name).Listen(name + ":1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		o := wire.ServerOptions{Listener: l, Lookup: func(atoll.NodeID) (wire.Node, atoll.UUID, bool) { return node, atoll.UUID{}, true }}
+		if i != old {
+			o.Forward = view.Remote
+		}
+		server := wire.Serve(o)
+		t.Cleanup(func() { server.Close() })
+	}
+	return c
+}
+
+// write appends entries at a server, depth at a time, and returns how long that took. Each must then be on three nodes.
+func (c *linkedCluster) write(at, depth int, sizes ...int) time.Duration {
+	w := c.writer(func(o *WriterOptions) { o.Nodes, o.Policy.Segment = c.views[at], 4096 })
+	defer w.Close(c.t.Context())
+	began, slots := time.Now(), make(chan struct{}, depth)
+	var all sync.WaitGroup
+	for i, blocks := range sizes {
+		slots <- struct{}{}
+		all.Go(func() {
+			defer func() { <-slots }()
+			var e Entry
+			payload(&e, uint64(i), blocks)
+			if err := w.Append(c.t.Context(), &e); err != nil {
+				c.t.Error(err)
+			} else if c.holders(e.seg, e.first) != 3 {
+				c.t.Errorf("entry %d is not on three nodes", i)
+			}
+		})
+		time.Sleep(2 * time.Millisecond) // Each entry becomes a batch.
+	}
+	all.Wait()
+	return time.Since(began)
+}
+
+func (c *linkedCluster) holders(seg atoll.SegmentID, block atoll.BlockNo) (count int) {
+	for _, n := range c.nodes {
+		n.mu.Lock()
+		if n.segs[seg] != nil && int64(len(n.segs[seg].data)) > block.Bytes() {
+			count++
+		}
+		n.mu.Unlock()
+	}
+	return count
+}
+
+// expectSent checks the MiB on all links since the last call. A key has the sender's digit and the receiver's.
+func (c *linkedCluster) expectSent(want map[string]float64) {
+	c.t.Helper()
+	for from := range c.links {
+		for to := range c.links {
+			got, mib := float64(c.links[from][to].sent.Swap(0))/(1<<20), want[fmt.Sprintf("%d%d", from, to)]
+			if want != nil && math.Abs(got-mib) > 0.05 {
+				c.t.Errorf("server %d has sent %.2f MiB to %d, want %v", from, got, to, mib)
+			}
+		}
+	}
+}
+
+// expectSuspect checks that a server has suspected one node and no other, or none if that is 0.
+func (c *linkedCluster) expectSuspect(at int, want atoll.NodeID) {
+	c.t.Helper()
+	view := c.views[at]
+	view.mu.RLock()
+	defer view.mu.RUnlock()
+	for id := range c.nodes {
+		if _, ok := view.mu.suspects[id]; ok != (id == want) {
+			c.t.Errorf("node %v suspected: %v", id, ok)
+		}
+	}
+}
+
+var fourMiB = []int{largeBlocks, largeBlocks, largeBlocks, largeBlocks}
+
+func TestLargeBatchesCrossEachLinkOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLinkedCluster(t, 0)
+		for _, depth := range []int{1, 4} {
+			share := 4 << 20 / c.write(1, depth, fourMiB...).Seconds() / linkRate
+			if share < 0.85 {
+				t.Errorf("depth %d gets %.2f of the link", depth, share)
+			}
+			c.expectSent(map[string]float64{"12": 4, "23": 4})
+		}
+		c.write(0, 4, fourMiB...)
+		c.expectSent(map[string]float64{"01": 4, "12": 4, "23": 4})
+
+		c.write(1, 4, largeBlocks, 31, largeBlocks, 31) // The small ones reach node 3 first.
+		c.expectSent(map[string]float64{"12": 2.25, "23": 2, "13": 0.25})
+		c.expectSuspect(1, 0)
+
+		var primaries sync.WaitGroup
+		for at := 1; at <= 3; at++ {
+			primaries.Go(func() { c.write(at, 1, fourMiB...) })
+		}
+		primaries.Wait()
+		c.expectSent(map[string]float64{"12": 8, "23": 8, "31": 8})
+	})
+}
+
+func TestOldServersGetBatchesDirectly(t *testing.T) {
+	for _, old := range []int{2, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newLinkedCluster(t, old)
+			c.write(1, 1, fourMiB...)
+			c.expectSent(map[string]float64{"12": 4, "13": 4})
+			c.expectSuspect(1, 0)
+		})
+	}
+}
+
+func TestSickLinkBetweenReplicasCostsNone(t *testing.T) {
+	faults := map[string]func(c *linkedCluster, from int){
+		"cut":     func(c *linkedCluster, from int) { c.net.Cut(fmt.Sprint("host", from), fmt.Sprint("host", from+1)) },
+		"reset":   func(c *linkedCluster, from int) { c.net.Reset(fmt.Sprint("host", from), fmt.Sprint("host", from+1)) },
+		"slow":    func(c *linkedCluster, from int) { c.links[from][from+1].slow.Store(true) },
+		"damaged": func(c *linkedCluster, from int) { c.links[from][from+1].damages.Store(true) },
+	}
+	for name, fault := range faults {
+		for _, from := range []int{1, 2} {
+			t.Run(fmt.Sprint(name, from), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := newLinkedCluster(t, 0)
+					time.AfterFunc(30*time.Millisecond, func() { fault(c, from) })
+					took := c.write(0, 4, largeBlocks, 31, 127)
+					if took > 2*time.Second {
+						t.Errorf("the fallback took %v", took)
+					}
+					c.expectSuspect(0, 0)
+
+					c.net.HealAll()
+					c.links[from][from+1].slow.Store(false)
+					c.links[from][from+1].damages.Store(false)
+					time.Sleep(chainPause / 2)
+					c.expectSent(nil)
+					c.write(0, 1, 127)
+					c.expectSent(map[string]float64{"01": 0.5, "02": 0.5, "03": 0.5})
+					time.Sleep(chainPause / 2)
+					c.write(0, 1, 127)
+					c.expectSent(map[string]float64{"01": 0.5, "12": 0.5, "23": 0.5})
+				})
+			})
+		}
+	}
+}
+
+func TestChainBlamesOnlyTheFailedReplica(t *testing.T) {
+	faults := map[string]func(c *linkedCluster, id atoll.NodeID){
+		"killed":       func(c *linkedCluster, id atoll.NodeID) { c.net.Kill(c.State().Nodes[id].Host) },
+		"isolated":     func(c *linkedCluster, id atoll.NodeID) { c.net.Partition(c.State().Nodes[id].Host, "*") },
+		"cut from one": func(c *linkedCluster, id atoll.NodeID) { c.net.Partition(c.State().Nodes[id].Host, "host1") },
+		"hung disk":    func(c *linkedCluster, id atoll.NodeID) { c.nodes[id].pause() },
+		"failed disk":  func(c *linkedCluster, id atoll.NodeID) { c.nodes[id].fail(atoll.ErrIO) },
+	}
+	for name, fault := range faults {
+		for _, id := range []atoll.NodeID{2, 3} {
+			t.Run(fmt.Sprint(name, id), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := newLinkedCluster(t, 0)
+					defer c.nodes[id].resume()
+					time.AfterFunc(10*time.Millisecond, func() { fault(c, id) })
+					took := c.write(1, 4, 127, 127)
+					if took > 2*time.Second {
+						t.Errorf("the writes took %v", took)
+					}
+					c.expectSuspect(1, id)
+				})
+			})
+		}
+	}
+}
+
+func TestForwardsOnlyToMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLinkedCluster(t, 0)
+		c.editNode(3, func(rec *catalog.Node) { rec.State = catalog.NodeRemoved })
+		for _, id := range []atoll.NodeID{1, 2, 3, 9} {
+			if _, ok := c.views[1].Remote(id); ok != (id == 2) {
+				t.Errorf("forwards to node %v: %v", id, ok)
+			}
+		}
+	})
+}
