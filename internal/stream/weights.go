@@ -17,7 +17,7 @@ const (
 
 // draw chooses among copysets of one size, so that each node's share of new segments follows its free space and
 // all become full together. Otherwise the last free space would be on too few nodes to be written. Busy nodes
-// get less, and slow ones hardly any.
+// get less, and slow ones hardly any. Those of this process may get more (locality.go).
 func (n *Nodes) draw(st *catalog.State, sets []catalog.Copyset, slow []atoll.NodeID) catalog.Copyset {
 	free := n.freeOfMembers(st, sets)
 	for _, id := range slow {
@@ -29,11 +29,15 @@ func (n *Nodes) draw(st *catalog.State, sets []catalog.Copyset, slow []atoll.Nod
 		share := min(float64(bytes)/fits, 1)
 		odds[id] = share / max(1-share, 1./maxOdds) / (1 + max(st.Nodes[id].Report.Load, 0))
 	}
+	preferred := n.preferred(st, free, slow)
 	sums, total := make([]float64, len(sets)), 0.
 	for i, set := range sets {
 		weight := 1.
 		for _, id := range set.Nodes {
 			weight *= odds[id]
+		}
+		if slices.ContainsFunc(set.Nodes, func(id atoll.NodeID) bool { return slices.Contains(preferred, id) }) {
+			weight *= maxOdds
 		}
 		total += weight
 		sums[i] = total
