@@ -97,6 +97,9 @@ func (w *world) storm() {
 			}
 		})
 	}
+	if w.plan.flapping && w.hosts() > 2 {
+		w.inject(fault{"flapping links", breakChains}, w.machines[0], 20*time.Second)
+	}
 	lanes.Wait()
 	cancel()
 	operator.Wait()

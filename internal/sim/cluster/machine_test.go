@@ -86,6 +86,7 @@ func (m *machine) boot() {
 	go p.run(ctx, cfg, server.Options{Log: p.logger(), Version: "simulated", Machine: server.Machine{
 		Net: p, NewPoller: p.newPoller, Disks: mounts{p}, Store: &watchedStore{KV: w.etcd.Client(p.name), machine: m}, Hostname: m.name, PID: pid,
 		CheckpointBytes: w.plan.checkpointBytes, ManifestAfter: w.plan.manifestAfter, ObserveCipher: w.keyStreams.Observe, Kernel: p,
+		ChainBlocks: w.plan.chainBlocks,
 	}, MountHolder: noHolderProcess})
 }
 
@@ -130,6 +131,9 @@ func (p *process) logger() *slog.Logger {
 func (p *process) Write(line []byte) (int, error) {
 	if !p.dead {
 		fmt.Printf("%s %s %s", time.Now().UTC().Format(clockFormat), p.machine.name, line)
+	}
+	if !p.dead && bytes.Contains(line, []byte("forwarding between replicas paused")) {
+		p.machine.w.covered("chain fallback")
 	}
 	if bytes.Contains(line, []byte("panic")) { // Gateways recover from one, and log it.
 		p.machine.w.failf("%s", line)

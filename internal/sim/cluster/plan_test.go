@@ -22,10 +22,12 @@ type plan struct {
 	// recovery is how long a cluster without faults may need to become healthy, or to free space.
 	recovery time.Duration
 	scrubs   bool // A scrub is due within that time.
+	flapping bool // Links flap during storms.
 
 	etcdDelay       time.Duration
 	checkpointBytes int64
 	manifestAfter   int
+	chainBlocks     int
 }
 
 const keyFile = workDir + "/cluster.key"
@@ -34,15 +36,15 @@ func (w *world) drawPlan() {
 	w.plan = plan{
 		kinds: subset(w, kinds), actions: subset(w, actions), faults: subset(w, subset(w, faults)), longestFault: time.Minute,
 		etcdDelay: w.between(time.Millisecond/2, 10*time.Millisecond), checkpointBytes: pick[int64](w, 256<<10, 2<<20, 1<<30),
-		manifestAfter: []int{4, 8, 32}[w.seed%3],
+		manifestAfter: []int{4, 8, 32}[w.seed%3], chainBlocks: []int{64, 2, 8, 2}[w.seed%4], flapping: w.seed%4 >= 2,
 	}
 	if w.oneIn(5) {
 		w.plan.longestFault = pick(w, 15*time.Minute, 15*time.Minute, 15*time.Minute, 3*time.Hour)
 	}
 	mbits := pick[int64](w, 100, 1000, 1000, 10000)
 	w.net.SetBandwidth(mbits * 1e6 / 8)
-	w.logf("links of %d Mbit/s, etcd within %v, checkpoints after %d bytes, manifests after %d segments",
-		mbits, w.plan.etcdDelay, w.plan.checkpointBytes, w.plan.manifestAfter)
+	w.logf("links of %d Mbit/s, etcd within %v, checkpoints after %d bytes, manifests after %d segments, chains from %d blocks",
+		mbits, w.plan.etcdDelay, w.plan.checkpointBytes, w.plan.manifestAfter, w.plan.chainBlocks)
 }
 
 // drawSettings returns the flags of all servers. Most seeds shorten the long waits, which cost real time too.
