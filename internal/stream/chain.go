@@ -2,7 +2,6 @@ package stream
 
 import (
 	"cmp"
-	"math"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -114,11 +113,11 @@ func (f *flight) hop(replica int) int {
 	return slices.Index(f.seg.chain, replica)
 }
 
-func (v writerView) sinceForwarded(batch uint64, replica int) time.Duration {
+func (v writerView) forwarding(batch uint64, replica int) (time.Duration, bool) {
 	for _, f := range v.w.flights {
 		if f.pending > 0 && f.batch == batch && f.hop(replica) > 0 {
-			return f.chain.Age(f.hop(replica))
+			return f.chain.Waited(f.hop(replica))
 		}
 	}
-	return math.MaxInt64
+	return 0, false
 }

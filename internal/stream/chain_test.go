@@ -67,7 +67,11 @@ func (c linkedConn) Write(p []byte) (int, error) {
 
 // newLinkedCluster has a copyset of nodes 1 to 3, and a spare node. The server numbered old knows no chains.
 func newLinkedCluster(t *testing.T, old int) *linkedCluster {
-	c := &linkedCluster{fakeCluster: newFakeCluster(t, 4), net: hosttest.NewNet(1)}
+	return linkCluster(t, newFakeCluster(t, 4), old)
+}
+
+func linkCluster(t *testing.T, fake *fakeCluster, old int) *linkedCluster {
+	c := &linkedCluster{fakeCluster: fake, net: hosttest.NewNet(1)}
 	c.net.SetBandwidth(linkRate)
 	for id := range c.nodes {
 		c.editNode(id, func(rec *catalog.Node) { rec.Addr = rec.Host + ":1" })
@@ -92,7 +96,8 @@ func newLinkedCluster(t *testing.T, old int) *linkedCluster {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := wire.ServerOptions{Listener: l, Lookup: func(atoll.NodeID) (wire.Node, atoll.UUID, bool) { return node, atoll.UUID{}, true }}
+		lookup := func(id atoll.NodeID) (wire.Node, atoll.UUID, bool) { return c.nodes[id], atoll.UUID{}, true }
+		o := wire.ServerOptions{Listener: l, Lookup: lookup}
 		if i != old {
 			o.Forward = view.Remote
 		}
@@ -271,6 +276,26 @@ func TestForwardsOnlyToMembers(t *testing.T) {
 			if _, ok := c.views[1].Remote(id); ok != (id == 2) {
 				t.Errorf("forwards to node %v: %v", id, ok)
 			}
+		}
+	})
+}
+
+func TestChainToStalledDisksCostsOneTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fake := newFakeCluster(t, 8)
+		for id := atoll.NodeID(3); id <= 8; id++ {
+			fake.editNode(id, func(rec *catalog.Node) { rec.Host = "host3" })
+			fake.nodes[id].held, fake.nodes[id].creates = make(chan struct{}), true
+			defer fake.nodes[id].resume()
+		}
+		c := linkCluster(t, fake, 0)
+		w := c.writer(func(o *WriterOptions) { o.Nodes, o.Policy.Segment = c.views[1], 4096 })
+		defer w.Close(t.Context())
+		began := time.Now()
+		mustAppend(t, w, 1, 127)
+		took := time.Since(began)
+		if took < DefaultReplicaTimeout || took > DefaultReplicaTimeout+2*time.Second {
+			t.Errorf("the write took %v", took)
 		}
 	})
 }

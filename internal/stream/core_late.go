@@ -22,9 +22,8 @@ type nodeView interface {
 	expendable(node atoll.NodeID, appends bool) bool
 	// siblings reports whether two different nodes belong to one server.
 	siblings(a, b atoll.NodeID) bool
-	// sinceForwarded returns the time since a replica stopped waiting for another to forward a batch: 0 while it waits,
-	// and the longest duration if it never did.
-	sinceForwarded(batch uint64, replica int) time.Duration
+	// forwarding returns how long a replica has waited for another to forward a batch, and whether it still does.
+	forwarding(batch uint64, replica int) (d time.Duration, waits bool)
 }
 
 // tick looks for what is late.
@@ -116,15 +115,17 @@ func (c *writerCore) suspectLate(s *coreSeg, answered uint8, asked time.Duration
 		if answered&(1<<i) != 0 {
 			continue
 		}
-		silence := min(c.awake-c.awaitedSince(node, asked, age >= c.cfg.silent), c.cfg.nodes.silence(node))
-		if s == c.cur {
-			silence = min(silence, c.sinceForwarded(i))
+		forwarding, waits := c.forwarding(s, i)
+		if waits {
+			continue
 		}
+		ownAge := age - forwarding
+		silence := min(c.awake-c.awaitedSince(node, asked, ownAge >= c.cfg.silent)-forwarding, c.cfg.nodes.silence(node))
 		longest = max(longest, silence)
 		stillStalled := silence >= 2*c.cfg.hard && c.cfg.nodes.expendable(node, s == c.cur)
 		if silence >= c.cfg.stall || stillStalled {
 			stalled |= 1 << i
-		} else if min(silence, age) >= quick {
+		} else if min(silence, ownAge) >= quick {
 			silent |= 1 << i
 		}
 	}
@@ -147,13 +148,16 @@ func (c *writerCore) suspectLate(s *coreSeg, answered uint8, asked time.Duration
 	return late
 }
 
-// sinceForwarded is that of nodeView, for the oldest batch that a replica lacks. There must be one.
-func (c *writerCore) sinceForwarded(replica int) time.Duration {
+// forwarding is that of nodeView, for the oldest request that a replica has not answered. There must be one.
+func (c *writerCore) forwarding(s *coreSeg, replica int) (d time.Duration, waits bool) {
+	if s != c.cur {
+		return 0, false
+	}
 	no := c.firstNo
 	for c.batch(no).durable&(1<<replica) != 0 {
 		no++
 	}
-	return c.cfg.nodes.sinceForwarded(no, replica)
+	return c.cfg.nodes.forwarding(no, replica)
 }
 
 // pick returns the nodes of the replicas in a mask.

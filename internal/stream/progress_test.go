@@ -24,7 +24,7 @@ func (spareNodes) replaceable([]atoll.NodeID) bool    { return true }
 func (spareNodes) expendable(atoll.NodeID, bool) bool { return false }
 func (spareNodes) siblings(_, _ atoll.NodeID) bool    { return false }
 
-func (spareNodes) sinceForwarded(uint64, int) time.Duration { return -never }
+func (spareNodes) forwarding(uint64, int) (time.Duration, bool) { return 0, false }
 
 // timedAppend returns the nodes that got an entry, and how long it took.
 func timedAppend(t *testing.T, c *fakeCluster, w *Writer) ([]atoll.NodeID, time.Duration) {

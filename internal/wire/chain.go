@@ -72,14 +72,14 @@ func AppendChain(hops []Hop, partBlocks int, broken func(hop int)) *Chain {
 	return ch
 }
 
-// Age returns how long the answer has been up to a hop's node. It is 0 while that node waits for another.
-func (ch *Chain) Age(hop int) time.Duration {
+// Waited returns how long a hop's node has waited for another to forward the batch, and whether it still does.
+func (ch *Chain) Waited(hop int) (d time.Duration, waits bool) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	if ch.reached[hop].IsZero() {
-		return 0
+		return time.Since(ch.began), true
 	}
-	return time.Since(ch.reached[hop])
+	return ch.reached[hop].Sub(ch.began), false
 }
 
 // expect starts a hop's append. It counts against the connection's window like one that has its payload.
