@@ -1,14 +1,17 @@
 package wire
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 func partBody(p part) []byte {
@@ -93,5 +96,58 @@ func TestUnexpectedPartsAreBounded(t *testing.T) {
 		expectHeld(maxUnexpected)
 		time.Sleep(2 * chainTimeout)
 		expectHeld(0)
+	})
+}
+
+// laggingNet makes connections that take a millisecond for each large write, and counts the bytes of those.
+type laggingNet struct {
+	host.Net
+	sent *atomic.Int64
+}
+
+func (n laggingNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := n.Net.Dial(ctx, addr)
+	return laggingConn{c, n.sent}, err
+}
+
+type laggingConn struct {
+	net.Conn
+	sent *atomic.Int64
+}
+
+func (c laggingConn) Write(p []byte) (int, error) {
+	if len(p) >= atoll.BlockSize {
+		time.Sleep(time.Millisecond)
+		c.sent.Add(int64(len(p)))
+	}
+	return c.Conn.Write(p)
+}
+
+func TestForwardingHasOneBound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var sent atomic.Int64
+		var next [3]*Client
+		for i := range next {
+			o := newChainRig(t).options(1)
+			o.Net = laggingNet{o.Net, &sent}
+			next[i] = NewClient(o)
+			defer next[i].Close()
+		}
+		c := rawHello(t, newRig(t, "pipe", func(o *ServerOptions) {
+			o.Forward = func(id atoll.NodeID) (*Client, bool) { return next[id], true }
+		}))
+		for _, parts := range []int{24, 1} {
+			for id := range next {
+				frame := partFrame(0, 1, make([]byte, 1<<20), 1, atoll.NodeID(id))
+				for range parts {
+					sendFrame(t, c, frame)
+				}
+			}
+			time.Sleep(100 * time.Millisecond)
+			got, want := int(sent.Swap(0)>>20), min(parts*len(next), 64)
+			if got != want {
+				t.Errorf("%d MiB were forwarded, want %d", got, want)
+			}
+		}
 	})
 }

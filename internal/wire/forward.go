@@ -7,8 +7,8 @@ import (
 	"github.com/atollstore/atoll/internal/host"
 )
 
-// maxForwardQueue bounds the bytes that wait to be forwarded to one server.
-const maxForwardQueue = 32 << 20
+// maxForwarding bounds the bytes that a server holds to forward them, to all others together.
+const maxForwarding = 64 << 20
 
 // receivePart reads a part, forwards it if its route goes on, and adds it to its batch.
 func (c *session) receivePart(h *header, body []byte) error {
@@ -27,7 +27,7 @@ func (c *session) receivePart(h *header, body []byte) error {
 	defer j.buf.Release()
 	if len(p.route) > 1 {
 		if next, ok := c.srv.o.Forward(p.route[1]); ok {
-			next.forward(p, j.buf, h.dataCRC)
+			c.srv.forward(next, p, j.buf, h.dataCRC)
 		}
 	}
 	c.srv.batches.add(&p, j.buf)
@@ -36,21 +36,26 @@ func (c *session) receivePart(h *header, body []byte) error {
 
 // forward passes a part on to the second node of its route, or drops it if that would mean waiting. The checksum stays
 // the sender's, so that the next node is not blamed for damage in this server.
-func (c *Client) forward(p part, buf *host.Buffer, sum uint32) {
-	conn, err := c.forwarding.current()
-	if err != nil || conn.out.queued() >= maxForwardQueue {
+func (s *Server) forward(next *Client, p part, buf *host.Buffer, sum uint32) {
+	conn, err := next.forwarding.current()
+	if err != nil {
 		return
 	}
 	conn.mu.Lock()
 	conn.mu.total++ // The connection is not idle.
 	conn.mu.Unlock()
 	p.route = p.route[1:]
-	frame := conn.out.begin(p.size())
+	size := len(buf.Bytes())
+	var frame []byte
+	if s.forwarding.Add(int64(size)) <= maxForwarding {
+		frame = conn.out.begin(p.size())
+	}
 	if frame == nil {
+		s.forwarding.Add(-int64(size))
 		return
 	}
 	p.encode(frame[headerSize:])
 	buf.Retain()
-	conn.out.commit(frame, &header{method: mPart, sum: true, payload: len(buf.Bytes()), dataCRC: sum}, nil, buf, 0)
+	conn.out.commitItem(frame, &header{method: mPart, sum: true, payload: size, dataCRC: sum}, item{buf: buf, held: &s.forwarding})
 	conn.out.signal()
 }

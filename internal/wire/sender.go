@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/host"
 )
@@ -45,7 +46,8 @@ type item struct {
 	buf  *host.Buffer
 	cost int // told by flush once it is written
 
-	skip, size int // The payload is this range of vec.
+	skip, size int           // The payload is this range of vec.
+	held       *atomic.Int64 // If it is not nil, it counts size until the frame is written or dropped.
 }
 
 // gatherSize is how much is copied together for a connection that cannot write
@@ -95,13 +97,6 @@ func (s *sender) commitItem(p []byte, h *header, it item) {
 	s.mu.items = append(s.mu.items, it)
 	s.mu.payload += h.payload
 	s.mu.Unlock()
-}
-
-// queued returns the bytes of payload that no write has taken yet.
-func (s *sender) queued() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.payload
 }
 
 // signal makes the writing goroutine look at the queue.
@@ -264,6 +259,9 @@ func release(items []item) {
 	for i := range items {
 		items[i].vec.Release()
 		items[i].buf.Release()
+		if items[i].held != nil {
+			items[i].held.Add(-int64(items[i].size))
+		}
 		items[i] = item{}
 	}
 }

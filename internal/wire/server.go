@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -69,7 +70,8 @@ type Server struct {
 	wg   sync.WaitGroup
 	done chan struct{} // closed by Close
 
-	batches assembler
+	batches    assembler
+	forwarding atomic.Int64 // This many bytes of parts are queued for other servers, or being written.
 
 	mu struct {
 		sync.Mutex // guards the fields below
