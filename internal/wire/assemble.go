@@ -18,7 +18,8 @@ var errIncomplete = fmt.Errorf("wait for the parts of a batch: %w", atoll.ErrTim
 type assembler struct {
 	mu         sync.Mutex // mu guards the fields below, and the assemblies in batches.
 	batches    map[batchID]*assembly
-	unexpected int // The batches without a job hold this many bytes.
+	unexpected int    // The batches without a job hold this many bytes.
+	opened     uint64 // This many assemblies have been opened.
 }
 
 type batchID struct {
@@ -30,6 +31,7 @@ type batchID struct {
 // assembly is a batch that lacks parts, or its EXPECT.
 type assembly struct {
 	vec      *host.Vec
+	serial   uint64
 	deadline time.Time
 	session  *session
 	job      *job // job is nil until the EXPECT has come.
@@ -62,13 +64,15 @@ func (as *assembler) add(p *part, buf *host.Buffer) {
 	if b, ok := as.batches[id]; ok {
 		held, expected = b.vec.Size(), b.job != nil
 	}
-	fits := expected || as.unexpected+len(buf.Bytes()) <= maxUnexpected
-	if !fits || held != p.first*atoll.BlockSize {
+	if held != p.first*atoll.BlockSize {
 		as.mu.Unlock()
 		return
 	}
 	if !expected {
 		as.unexpected += len(buf.Bytes())
+		for as.unexpected > maxUnexpected {
+			as.evictLocked(id)
+		}
 	}
 	b := as.openLocked(id)
 	b.vec.Add(buf, buf.Bytes())
@@ -79,12 +83,29 @@ func (as *assembler) add(p *part, buf *host.Buffer) {
 	}
 }
 
+// evictLocked drops the oldest batch without a job, other than keep. That is usually one whose parts came after its
+// sender's fallback. There is one, because no batch alone exceeds maxUnexpected.
+func (as *assembler) evictLocked(keep batchID) {
+	var oldest *assembly
+	var oldestID batchID
+	for id, b := range as.batches {
+		evictable := b.job == nil && id != keep
+		if evictable && (oldest == nil || b.serial < oldest.serial) {
+			oldest, oldestID = b, id
+		}
+	}
+	as.unexpected -= oldest.vec.Size()
+	oldest.vec.Release()
+	delete(as.batches, oldestID)
+}
+
 func (as *assembler) openLocked(id batchID) *assembly {
 	if as.batches == nil {
 		as.batches = map[batchID]*assembly{}
 	}
 	if as.batches[id] == nil {
-		as.batches[id] = &assembly{vec: host.NewVec(), deadline: time.Now().Add(chainTimeout)}
+		as.opened++
+		as.batches[id] = &assembly{vec: host.NewVec(), serial: as.opened, deadline: time.Now().Add(chainTimeout)}
 	}
 	return as.batches[id]
 }

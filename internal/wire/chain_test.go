@@ -151,3 +151,17 @@ func TestForwardingHasOneBound(t *testing.T) {
 		}
 	})
 }
+
+func TestLatePartsGiveWayToNewOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newChainRig(t)
+		forwarder, primary, late := rawHello(t, r), rawHello(t, r), make([]byte, 1<<20)
+		for i := range atoll.BlockNo(20) {
+			if i == maxUnexpected>>20 {
+				sendFrame(t, forwarder, partFrame(0, 0, pattern(1, 2), 1))
+			}
+			sendFrame(t, forwarder, partFrame(100+i, 0, late, 1))
+		}
+		must(t, expectBatch(t, primary, 0))
+	})
+}
