@@ -29,6 +29,7 @@ type linkedCluster struct {
 	*fakeCluster
 	net   *hosttest.Net
 	views []*Nodes
+	gone  atomic.Int32   // The server of this node refuses requests for it.
 	links [5][5]testLink // The indexes are the server that dials, and its peer.
 }
 
@@ -36,6 +37,7 @@ type linkedCluster struct {
 type testLink struct {
 	sent          atomic.Int64
 	slow, damages atomic.Bool
+	perMiB        atomic.Int64 // Each MiB is delayed for this duration.
 }
 
 type linkedNet struct {
@@ -57,6 +59,7 @@ func (c linkedConn) Write(p []byte) (int, error) {
 	if c.link.slow.Load() {
 		time.Sleep(20 * time.Duration(len(p)) * time.Second / linkRate)
 	}
+	time.Sleep(time.Duration(c.link.perMiB.Load() * int64(len(p)) >> 20))
 	if c.link.damages.Load() && len(p) > atoll.BlockSize {
 		p = bytes.Clone(p)
 		p[len(p)/2]++
@@ -96,7 +99,9 @@ func linkCluster(t *testing.T, fake *fakeCluster, old int) *linkedCluster {
 		if err != nil {
 			t.Fatal(err)
 		}
-		lookup := func(id atoll.NodeID) (wire.Node, atoll.UUID, bool) { return c.nodes[id], atoll.UUID{}, true }
+		lookup := func(id atoll.NodeID) (wire.Node, atoll.UUID, bool) {
+			return c.nodes[id], atoll.UUID{}, int32(id) != c.gone.Load()
+		}
 		o := wire.ServerOptions{Listener: l, Lookup: lookup}
 		if i != old {
 			o.Forward = view.Remote
@@ -296,6 +301,41 @@ func TestChainToStalledDisksCostsOneTimeout(t *testing.T) {
 		took := time.Since(began)
 		if took < DefaultReplicaTimeout || took > DefaultReplicaTimeout+2*time.Second {
 			t.Errorf("the write took %v", took)
+		}
+	})
+}
+
+// expectPaused checks whether server 1 has ever paused forwarding from node 2 to node 3.
+func (c *linkedCluster) expectPaused(want bool) {
+	c.t.Helper()
+	paused := c.views[1].pauseOf(2, 3).Load() != 0
+	if paused != want {
+		c.t.Errorf("forwarding paused: %v", paused)
+	}
+}
+
+func TestCongestedPrimaryPausesNoChain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLinkedCluster(t, 0)
+		c.editNode(4, func(rec *catalog.Node) { rec.State = catalog.NodeRemoved })
+		c.links[1][2].perMiB.Store(int64(3500 * time.Millisecond))
+		c.write(1, 1, largeBlocks)
+		c.expectPaused(false)
+	})
+}
+
+func TestRefusalPausesNoChain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLinkedCluster(t, 0)
+		w := c.writer(func(o *WriterOptions) { o.Nodes, o.Policy.Segment = c.views[1], 4096 })
+		defer w.Close(t.Context())
+		mustAppend(t, w, 1, 1)
+		c.gone.Store(3)
+		mustAppend(t, w, 2, largeBlocks)
+		c.expectPaused(false)
+		sent := c.links[1][3].sent.Load()
+		if sent > 64<<10 {
+			t.Errorf("the node that refused was sent %d bytes", sent)
 		}
 	})
 }

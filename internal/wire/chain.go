@@ -4,6 +4,7 @@ import (
 	"hash/crc32"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -14,7 +15,7 @@ const (
 	// A batch may take forwardDelay from the first node to the last, plus twice its time to the first. Writers keep the
 	// queue of a full link shorter than that.
 	forwardDelay = 500 * time.Millisecond
-	// chainTimeout bounds the time from the sender to the last node.
+	// chainTimeout bounds the time from the sender to the last node, except that forwarding always gets forwardDelay.
 	chainTimeout = 3 * time.Second
 )
 
@@ -32,14 +33,17 @@ type Chain struct {
 	began      time.Time
 	timer      *time.Timer // It calls fallBack.
 	broken     func(hop int)
+	ended      atomic.Uint32 // Each bit stands for a hop whose append has ended without a receipt.
 
 	mu      sync.Mutex  // mu guards the fields below.
 	vec     *host.Vec   // vec is nil once no node waits for another.
 	reached []time.Time // Each node got the batch at this time, or was sent it directly.
+	entered bool        // The first node has reported the batch whole.
 }
 
 // AppendChain is like Append of the same batch at each hop, but sends its bytes only to the first, in parts of
-// partBlocks. If they do not reach a hop in time, it calls broken with that hop's index, and sends them directly.
+// partBlocks. If they do not reach a hop in time, it sends them directly. If forwarding was at fault, it also calls
+// broken with that hop's index.
 // It returns nil, and starts nothing, unless each hop is connected to a server that knows chains.
 func AppendChain(hops []Hop, partBlocks int, broken func(hop int)) *Chain {
 	a := hops[0].Append
@@ -134,7 +138,8 @@ func (ch *Chain) arrived(hop int) {
 	}
 	if hop == 0 {
 		took := time.Since(ch.began)
-		ch.timer.Reset(min(forwardDelay+2*took, chainTimeout-took))
+		ch.entered = true
+		ch.timer.Reset(max(min(forwardDelay+2*took, chainTimeout-took), forwardDelay))
 		return
 	}
 	ch.reached[hop] = time.Now()
@@ -148,12 +153,18 @@ func (ch *Chain) fallBack() {
 	if ch.vec == nil {
 		return
 	}
-	ch.broken(slices.IndexFunc(ch.reached, time.Time.IsZero))
+	ended := ch.ended.Load()
+	if ch.entered && ended == 0 {
+		ch.broken(slices.IndexFunc(ch.reached, time.Time.IsZero))
+	}
 	for i, conn := range ch.conns {
-		if ch.reached[i].IsZero() {
-			ch.send(conn, ch.batch.route[i:i+1])
-			ch.reached[i] = time.Now()
+		if !ch.reached[i].IsZero() {
+			continue
 		}
+		if ended&(1<<i) == 0 {
+			ch.send(conn, ch.batch.route[i:i+1])
+		}
+		ch.reached[i] = time.Now()
 	}
 	ch.finishIfReached()
 }
@@ -185,6 +196,7 @@ func (c *conn) receipt(id uint64) {
 // breakChain has the chain of an EXPECT that ends without a receipt fall back at once. It takes no lock.
 func (k *call) breakChain() {
 	if k.method == mExpect && k.app.chain != nil {
+		k.app.chain.ended.Or(1 << k.app.hop)
 		k.app.chain.timer.Reset(0)
 	}
 }
