@@ -19,6 +19,8 @@ const (
 	defaultChainBlocks = 64
 	// chainPause is how long chains avoid a link over which a batch has not arrived in time.
 	chainPause = 30 * time.Second
+	// slowBatches in a row pause a link too. Jitter and busy processors let some batch pass well before that.
+	slowBatches = 12
 )
 
 // Remote returns the connection to a node of another server, if the catalog lists it as a member.
@@ -56,11 +58,17 @@ func onLoopback(rec catalog.Node) bool {
 	return err == nil && addr.Addr().IsLoopback()
 }
 
-// pauseOf returns the time of Nodes.now until which chains avoid the link between two nodes' hosts.
-func (n *Nodes) pauseOf(from, to atoll.NodeID) *atomic.Int64 {
+// chainLink is what this server knows about forwarding from one host to another.
+type chainLink struct {
+	pausedUntil atomic.Int64 // Chains avoid the link until this time of Nodes.now.
+	slow        atomic.Int64 // This many batches in a row have passed slowly.
+}
+
+// linkOf returns the link between two nodes' hosts.
+func (n *Nodes) linkOf(from, to atoll.NodeID) *chainLink {
 	nodes := n.State().Nodes
-	until, _ := n.chainPauses.LoadOrStore([2]string{nodes[from].Host, nodes[to].Host}, new(atomic.Int64))
-	return until.(*atomic.Int64)
+	link, _ := n.chainLinks.LoadOrStore([2]string{nodes[from].Host, nodes[to].Host}, new(chainLink))
+	return link.(*chainLink)
 }
 
 // mayForward reports whether nothing is known against one node's server forwarding to another node.
@@ -68,17 +76,25 @@ func (n *Nodes) mayForward(from, to atoll.NodeID) bool {
 	st := n.State()
 	forwarder := st.Processes[st.Nodes[from].Process]
 	suspect, _ := n.doubt(from, time.Now(), Ordinary)
-	paused := n.now() < time.Duration(n.pauseOf(from, to).Load())
+	paused := n.now() < time.Duration(n.linkOf(from, to).pausedUntil.Load())
 	return !suspect && !paused && forwarder.Reaches(st.Nodes[to].Addr)
 }
 
-// chainBroke notes that a batch has not passed from one node to another in time. Neither is suspected for it.
-func (n *Nodes) chainBroke(from, to atoll.NodeID) {
+// notePassage pauses a link that fails to pass a batch in time, or stays slow. Neither node is suspected for it.
+func (n *Nodes) notePassage(from, to atoll.NodeID, p wire.Passage) {
+	link := n.linkOf(from, to)
+	if p == wire.PassedWell {
+		link.slow.Store(0)
+		return
+	}
+	if p == wire.PassedSlowly && link.slow.Add(1) < slowBatches {
+		return
+	}
 	now := n.now()
-	if time.Duration(n.pauseOf(from, to).Swap(int64(now+chainPause))) <= now {
+	if time.Duration(link.pausedUntil.Swap(int64(now+chainPause))) <= now {
 		n.log.Info("forwarding between replicas paused", "node", from, "to", to, "dur", chainPause)
 	}
-	if n.metrics != nil {
+	if p == wire.NotPassed && n.metrics != nil {
 		n.metrics.chainFallbacks.Inc()
 	}
 }
@@ -98,7 +114,7 @@ func (n *Nodes) startChain(f *flight) *wire.Chain {
 		}
 		hops[hop] = wire.Hop{Client: s.nodes[i].(*wire.Client), Append: &f.appends[i]}
 	}
-	chain := wire.AppendChain(hops, (n.chainBlocks+1)/2, func(hop int) { n.chainBroke(node(hop-1), node(hop)) })
+	chain := wire.AppendChain(hops, (n.chainBlocks+1)/2, func(hop int, p wire.Passage) { n.notePassage(node(hop-1), node(hop), p) })
 	if chain != nil && n.metrics != nil {
 		n.metrics.chained.Add(float64(f.vec.Size() - atoll.BlockSize))
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -308,7 +309,7 @@ func TestChainToStalledDisksCostsOneTimeout(t *testing.T) {
 // expectPaused checks whether server 1 has ever paused forwarding from node 2 to node 3.
 func (c *linkedCluster) expectPaused(want bool) {
 	c.t.Helper()
-	paused := c.views[1].pauseOf(2, 3).Load() != 0
+	paused := c.views[1].linkOf(2, 3).pausedUntil.Load() != 0
 	if paused != want {
 		c.t.Errorf("forwarding paused: %v", paused)
 	}
@@ -338,4 +339,49 @@ func TestRefusalPausesNoChain(t *testing.T) {
 			t.Errorf("the node that refused was sent %d bytes", sent)
 		}
 	})
+}
+
+func TestSlowLinkPausesChains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLinkedCluster(t, 0)
+		c.net.SetBandwidth(10 * linkRate)
+		c.links[2][3].perMiB.Store(int64(420 * time.Millisecond))
+		c.write(1, 1, slices.Repeat([]int{127}, 16)...)
+		c.expectSent(map[string]float64{"12": 8, "23": 6, "13": 2})
+		c.expectSuspect(1, 0)
+	})
+}
+
+func TestHealthyLinksKeepChains(t *testing.T) {
+	batches := slices.Repeat([]int{63}, 36)
+	for name, disturb := range map[string]func(c *linkedCluster){
+		"all slow":       func(c *linkedCluster) { c.net.SetBandwidth(linkRate / 5) },
+		"jitter":         func(c *linkedCluster) { c.net.SetDelay(0, 60*time.Millisecond) },
+		"busy forwarder": func(c *linkedCluster) { c.write(2, 8, slices.Repeat(fourMiB, 6)...) },
+		"busy last node": func(c *linkedCluster) { c.write(3, 4, slices.Repeat(fourMiB, 6)...) },
+		"a tenth of a full link": func(c *linkedCluster) {
+			c.net.SetBandwidth(10 * linkRate)
+			c.links[2][3].perMiB.Store(int64(84 * time.Millisecond))
+		},
+		"spells without a processor": func(c *linkedCluster) {
+			for range 8 {
+				c.links[2][3].perMiB.Store(int64(600 * time.Millisecond))
+				time.Sleep(time.Second)
+				c.links[2][3].perMiB.Store(0)
+				time.Sleep(150 * time.Millisecond)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newLinkedCluster(t, 0)
+				c.editNode(4, func(rec *catalog.Node) { rec.State = catalog.NodeRemoved })
+				var other sync.WaitGroup
+				other.Go(func() { disturb(c) })
+				c.write(1, 1, batches...)
+				other.Wait()
+				c.expectPaused(false)
+			})
+		})
+	}
 }

@@ -72,7 +72,7 @@ type Nodes struct {
 	acknowledged atomic.Int64 // A writer last acknowledged a batch at this time of now.
 
 	chainBlocks int
-	chainPauses sync.Map // See pauseOf.
+	chainLinks  sync.Map // See linkOf.
 
 	completions sync.Map // It holds a semaphore for each node; see completing.
 

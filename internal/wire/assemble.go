@@ -35,6 +35,20 @@ type assembly struct {
 	deadline time.Time
 	session  *session
 	job      *job // job is nil until the EXPECT has come.
+
+	first, last time.Time // The first part and the latest came at these times.
+}
+
+// deliver sends the receipt for a whole batch, and completes its job.
+func (b *assembly) deliver() {
+	out := &b.session.out
+	frame := out.begin(receiptSize)
+	if frame != nil {
+		encodeReceipt(frame[headerSize:], b.last.Sub(b.first))
+		out.commit(frame, &header{method: mPart, reply: true, id: b.job.id}, nil, nil, 0)
+		out.signal()
+	}
+	b.session.complete(b.job, b.vec, nil)
 }
 
 // expect has a job completed when its batch is whole.
@@ -52,7 +66,7 @@ func (as *assembler) expect(c *session, j *job) {
 	whole := as.takeWholeLocked(id)
 	as.mu.Unlock()
 	if whole {
-		c.complete(j, b.vec, nil)
+		b.deliver()
 	}
 }
 
@@ -75,11 +89,15 @@ func (as *assembler) add(p *part, buf *host.Buffer) {
 		}
 	}
 	b := as.openLocked(id)
+	b.last = time.Now()
+	if held == 0 {
+		b.first = b.last
+	}
 	b.vec.Add(buf, buf.Bytes())
 	whole := as.takeWholeLocked(id)
 	as.mu.Unlock()
 	if whole {
-		b.session.complete(b.job, b.vec, nil)
+		b.deliver()
 	}
 }
 

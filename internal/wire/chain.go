@@ -17,6 +17,20 @@ const (
 	forwardDelay = 500 * time.Millisecond
 	// chainTimeout bounds the time from the sender to the last node, except that forwarding always gets forwardDelay.
 	chainTimeout = 3 * time.Second
+	// A hop is slow if its parts come at less than slowRate bytes a second, and slowFactor times further apart than at
+	// the hop before. Unlike the time of arrival, that spread leaves out latency and the wait in a queue.
+	slowRate   = 40e6 / 8
+	slowFactor = 4
+)
+
+// Passage says how a batch has passed from one node of a chain to the next.
+type Passage int
+
+// A batch passes well, passes slowly, or is so late that it is sent directly.
+const (
+	PassedWell Passage = iota
+	PassedSlowly
+	NotPassed
 )
 
 // Hop is one node of a chain, and the append that it answers.
@@ -32,27 +46,27 @@ type Chain struct {
 	conns      []*conn
 	began      time.Time
 	timer      *time.Timer // It calls fallBack.
-	broken     func(hop int)
+	report     func(hop int, p Passage)
 	ended      atomic.Uint32 // Each bit stands for a hop whose append has ended without a receipt.
 
-	mu      sync.Mutex  // mu guards the fields below.
-	vec     *host.Vec   // vec is nil once no node waits for another.
-	reached []time.Time // Each node got the batch at this time, or was sent it directly.
-	entered bool        // The first node has reported the batch whole.
+	mu      sync.Mutex            // mu guards the fields below.
+	vec     *host.Vec             // vec is nil once no node waits for another.
+	reached []time.Time           // Each node got the batch at this time, or was sent it directly.
+	spreads map[int]time.Duration // Each receipt has told this time from the first part to the last.
 }
 
 // AppendChain is like Append of the same batch at each hop, but sends its bytes only to the first, in parts of
-// partBlocks. If they do not reach a hop in time, it sends them directly. If forwarding was at fault, it also calls
-// broken with that hop's index.
+// partBlocks. If they do not reach a hop in time, it sends them directly. It reports how forwarding to each hop
+// went, unless something else has failed.
 // It returns nil, and starts nothing, unless each hop is connected to a server that knows chains.
-func AppendChain(hops []Hop, partBlocks int, broken func(hop int)) *Chain {
+func AppendChain(hops []Hop, partBlocks int, report func(hop int, p Passage)) *Chain {
 	a := hops[0].Append
 	if !validBatchSize(a.Vec.Size()) {
 		return nil
 	}
 	ch := &Chain{
 		batch: part{seg: a.Seg, epoch: a.Epoch, offset: a.Offset}, partBlocks: partBlocks,
-		began: time.Now(), broken: broken, reached: make([]time.Time, len(hops)),
+		began: time.Now(), report: report, spreads: map[int]time.Duration{}, reached: make([]time.Time, len(hops)),
 	}
 	for _, hop := range hops {
 		conn, err := hop.Client.link(a.Seg).current()
@@ -130,20 +144,32 @@ func (ch *Chain) send(conn *conn, route []atoll.NodeID) {
 }
 
 // arrived notes that a hop's server has all parts.
-func (ch *Chain) arrived(hop int) {
+func (ch *Chain) arrived(hop int, spread time.Duration) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	if ch.vec == nil {
 		return
 	}
+	ch.spreads[hop] = spread
 	if hop == 0 {
 		took := time.Since(ch.began)
-		ch.entered = true
 		ch.timer.Reset(max(min(forwardDelay+2*took, chainTimeout-took), forwardDelay))
 		return
 	}
 	ch.reached[hop] = time.Now()
+	ch.report(hop, ch.passage(hop))
 	ch.finishIfReached()
+}
+
+// passage judges a hop that has sent its receipt.
+func (ch *Chain) passage(hop int) Passage {
+	before, known := ch.spreads[hop-1]
+	spread, laterBytes := ch.spreads[hop], ch.vec.Size()-ch.partBlocks*atoll.BlockSize
+	belowRate := float64(laterBytes) < slowRate*spread.Seconds()
+	if known && belowRate && spread > slowFactor*before {
+		return PassedSlowly
+	}
+	return PassedWell
 }
 
 // fallBack sends the batch directly to the nodes that still wait for it.
@@ -154,8 +180,8 @@ func (ch *Chain) fallBack() {
 		return
 	}
 	ended := ch.ended.Load()
-	if ch.entered && ended == 0 {
-		ch.broken(slices.IndexFunc(ch.reached, time.Time.IsZero))
+	if _, ok := ch.spreads[0]; ok && ended == 0 {
+		ch.report(slices.IndexFunc(ch.reached, time.Time.IsZero), NotPassed)
 	}
 	for i, conn := range ch.conns {
 		if !ch.reached[i].IsZero() {
@@ -178,7 +204,11 @@ func (ch *Chain) finishIfReached() {
 }
 
 // receipt takes a server's word that it has all parts for an EXPECT.
-func (c *conn) receipt(id uint64) {
+func (c *conn) receipt(id uint64, body []byte) error {
+	spread, err := decodeReceipt(body)
+	if err != nil {
+		return err
+	}
 	var ch *Chain
 	var hop int
 	c.mu.Lock()
@@ -189,8 +219,9 @@ func (c *conn) receipt(id uint64) {
 	}
 	c.mu.Unlock()
 	if ch != nil {
-		ch.arrived(hop)
+		ch.arrived(hop, spread)
 	}
+	return nil
 }
 
 // breakChain has the chain of an EXPECT that ends without a receipt fall back at once. It takes no lock.

@@ -46,10 +46,11 @@ func expectBatch(t *testing.T, c net.Conn, offset atoll.BlockNo) error {
 		must(t, err)
 		h, err := decodeHeader(p)
 		must(t, err)
+		_, err = io.ReadFull(c, p[:h.body])
+		must(t, err)
 		if h.method == mExpect {
 			var res response
-			_, err = io.ReadFull(c, p[:h.body])
-			must(t, errors.Join(err, res.decode(mExpect, p[:h.body])))
+			must(t, res.decode(mExpect, p[:h.body]))
 			return res.err
 		}
 	}

@@ -70,7 +70,9 @@ func golden() (names []string, frames map[string][]byte) {
 	frame("features", mHello, true, wb, nil)
 	frame("expect", mExpect, false, ask(mExpect, request{epoch: 5, block: 77, count: 65}), nil)
 	frame("part", mPart, false, partBody(part{seg1, 5, 77, 32, []atoll.NodeID{3, 4}}), pattern(1, 2))
-	frame("receipt", mPart, true, nil, nil)
+	receipt := make([]byte, receiptSize)
+	encodeReceipt(receipt, 7)
+	frame("receipt", mPart, true, receipt, nil)
 	return names, frames
 }
 
@@ -215,6 +217,13 @@ func FuzzBody(f *testing.F) {
 		case method(m) == mHello:
 			var h hello
 			h.decode(p)
+		case method(m) == mPart && reply:
+			spread, err := decodeReceipt(p)
+			again := make([]byte, receiptSize)
+			encodeReceipt(again, spread)
+			if err == nil && !bytes.HasPrefix(p, again) {
+				t.Fatalf("%x became %v", p, spread)
+			}
 		case method(m) == mPart:
 			var q part
 			if q.decode(p) == nil && !bytes.HasPrefix(p, partBody(q)) {

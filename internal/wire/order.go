@@ -37,9 +37,6 @@ func (o *appendOrder) hold(j *job) bool {
 
 // complete gives an EXPECT its batch or an error, and starts the appends that have no more to wait for.
 func (c *session) complete(j *job, vec *host.Vec, err error) {
-	if err == nil {
-		c.notify(mPart, j.id)
-	}
 	o, id := &c.order, j.replica()
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
@@ -47,6 +48,18 @@ func (p *part) decode(b []byte) error {
 		p.route[i] = atoll.NodeID(le.Uint32(b[partSize+4*i:]))
 	}
 	return nil
+}
+
+// receiptSize is the size of the body of an answer of type PART.
+const receiptSize = 8
+
+func encodeReceipt(b []byte, spread time.Duration) { le.PutUint64(b, uint64(spread)) }
+
+func decodeReceipt(b []byte) (spread time.Duration, err error) {
+	if len(b) < receiptSize {
+		return 0, shortBody(mPart, len(b))
+	}
+	return time.Duration(le.Uint64(b)), nil
 }
 
 // appendRange appends to dst the slices that hold size bytes of src, after the first skip.

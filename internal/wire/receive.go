@@ -46,8 +46,7 @@ func (c *conn) receiveOne() error {
 		return fmt.Errorf("a %v that is not a reply: %w", h.method, atoll.ErrCorrupt)
 	}
 	if h.method == mPart {
-		c.receipt(h.id)
-		return nil
+		return c.receipt(h.id, body)
 	}
 	k := c.claim(&h)
 	if k == nil {

@@ -131,7 +131,7 @@ func (c *session) drain() {
 func (c *session) check(now time.Time) {
 	heard := c.heard.Load()
 	if heard != c.lastSeen && (c.used.Load() > 0 || c.hasParts.Load()) {
-		c.notify(mPing, 0) // On a full link the peer's pings wait behind its payloads (L7).
+		c.pong(0) // On a full link the peer's pings wait behind its payloads (L7).
 	}
 	if heard != c.lastSeen || c.used.Load() > 0 {
 		c.lastSeen, c.lastTime = heard, now
@@ -233,7 +233,7 @@ func (c *session) receive() error {
 		switch h.method {
 		case mPing:
 			c.hasParts.Store(false)
-			c.notify(mPing, h.id)
+			c.pong(h.id)
 		case mPart:
 			err = c.receivePart(&h, body)
 		default:
@@ -245,10 +245,10 @@ func (c *session) receive() error {
 	}
 }
 
-// notify sends an answer that has no body.
-func (c *session) notify(m method, id uint64) {
+// pong answers a ping.
+func (c *session) pong(id uint64) {
 	if p := c.out.begin(0); p != nil {
-		c.out.commit(p, &header{method: m, reply: true, id: id}, nil, nil, 0)
+		c.out.commit(p, &header{method: mPing, reply: true, id: id}, nil, nil, 0)
 		c.out.signal()
 	}
 }
