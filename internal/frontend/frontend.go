@@ -23,6 +23,7 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/locate"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/pki"
@@ -61,6 +62,12 @@ type Env struct {
 	Session func() *catalog.Session
 	// Route adds HTTP handlers to the addresses of the control API. Call it during Start.
 	Route func(api.Mount)
+
+	// ReplicaReader reads from replicas on a primary's word, and returns nil for an older release. Gateways use it
+	// from MinReplicaRead bytes on. Locations is the primary's side.
+	ReplicaReader  func(primary *route.Remote) *locate.Reader
+	MinReplicaRead int
+	Locations      *locate.Server
 
 	// Gateway says that the server has that role. Without it a frontend need serve only what
 	// other servers forward, since every server can be a primary.

@@ -60,6 +60,7 @@ var layers = map[string]int{
 	"internal/controller": 5,
 	"internal/heal":       5,
 
+	"internal/locate":          7,
 	"internal/medium/pebblefs": 7,
 	"internal/medium/volume":   6,
 

@@ -23,8 +23,8 @@ import (
 func (s *Server) newFrontends() []frontend.Frontend {
 	c := s.cfg
 	s.nbd = nbdfront.New(nbdfront.Config{
-		Volumes: s.exports, Nodes: s.nodes,
-		Addr: s.nbdTCP(), Socket: s.nbdSocket(), Reach: s.nbdClientAddr, Login: loginChoice(c.NBDAuth), TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSCA: c.TLSCA,
+		Volumes: s.exports,
+		Addr:    s.nbdTCP(), Socket: s.nbdSocket(), Reach: s.nbdClientAddr, Login: loginChoice(c.NBDAuth), TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSCA: c.TLSCA,
 	})
 	s.redis = redisfront.New(redisfront.Config{
 		Addr: c.Redis, Optional: c.origins["redis"] == "default", Login: c.RedisAuth == "users", Host: c.redisHost(), Ports: c.RedisPorts,
@@ -34,7 +34,7 @@ func (s *Server) newFrontends() []frontend.Frontend {
 		Dir: s.home.Path(), Demo: s.opts.Demo, Origins: c.WebDAVOrigins, Keys: s.keys, Holder: s.opts.MountHolder,
 		Kernel: s.opts.Machine.Kernel, Hostname: s.opts.Machine.Hostname,
 	})
-	s.s3 = s3front.New(s3front.Config{Addr: c.S3, Domains: c.S3Domains, Keys: s.keys, Nodes: s.nodes, Healthy: func() error { return s.control.Healthy() }})
+	s.s3 = s3front.New(s3front.Config{Addr: c.S3, Domains: c.S3Domains, Keys: s.keys, Healthy: func() error { return s.control.Healthy() }})
 	return []frontend.Frontend{
 		s.nbd,
 		s.redis,
@@ -63,6 +63,7 @@ func (s *Server) startFrontends(ctx, _ context.Context) error {
 		Events: s.events, Identity: s.home.Identity, Session: s.session, Route: func(m api.Mount) { s.routes = append(s.routes, m) },
 		Gateway: s.cfg.has("gateway"), Version: s.opts.Version, Group: &s.wg, Log: s.log, Registry: s.reg,
 	}
+	s.startReplicaReads(s.env)
 	for _, f := range s.frontends {
 		if err := f.Start(ctx, s.env); err != nil {
 			return err

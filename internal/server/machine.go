@@ -26,6 +26,7 @@ type Machine struct {
 	CheckpointBytes int64          // A medium takes a checkpoint after this much log.
 	ManifestAfter   int            // A medium writes a manifest once its head lists this many segments.
 	ChainBlocks     int            // A batch of this many blocks passes from replica to replica.
+	MinReplicaRead  int            // Gateways read from replicas from this size on.
 	ObserveCipher   crypt.Observer // ObserveCipher sees all that media encrypt.
 }
 

@@ -649,7 +649,7 @@ func (fs *followers) dialWith(ctx context.Context, primary *route.Remote, export
 	f := &remoteDevice{Client: c, set: fs, primary: primary, export: export, life: fs.life, closed: make(chan struct{})}
 	f.mu.contextConns = map[string]*nbd.Client{}
 	f.size.Store(c.Size())
-	f.replica.attachment = o.Attachment
+	f.replica.Reader, f.replica.attachment = fs.s.env.ReplicaReader(primary), o.Attachment
 	return f, nil
 }
 

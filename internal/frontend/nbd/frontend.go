@@ -12,12 +12,9 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/frontend"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/listen"
-	"github.com/atollstore/atoll/internal/medium/volume"
-	"github.com/atollstore/atoll/internal/stream"
 )
 
 // ALPN names the NBD gateway among servers.
@@ -29,7 +26,6 @@ type Volumes interface {
 	List(ctx context.Context, seen func(catalog.Medium) bool) ([]nbd.ExportInfo, error)
 	Stat(ctx context.Context, name string) (nbd.Info, error)
 	nbd.ContextLister
-	Locate(ctx context.Context, origin string, r export.LocateRequest) (volume.Located, bool)
 }
 
 // Config holds the settings of the NBD gateway.
@@ -39,9 +35,6 @@ type Config struct {
 	Reach                  func(addr string) string // Reach returns the address by which others reach addr.
 	Login                  listen.Login             // Login says whether TCP clients must be users or have keys.
 	TLSCert, TLSKey, TLSCA string                   // These files replace the cluster's certificates.
-
-	// Nodes reads the local replicas.
-	Nodes *stream.Nodes
 }
 
 // Frontend serves volumes over NBD.

@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/locate"
 	"github.com/atollstore/atoll/internal/mediastats"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
@@ -119,17 +120,24 @@ func testLocationsAreGuarded(t *testing.T) {
 	s.awaitLocalRead(c)
 	service := export.New(s.primary.Media(), s.primary.Env().Catalog, mediastats.New(prometheus.NewRegistry()))
 	gateway := s.gateway.Env().Session().Process().Member
-	r := export.LocateRequest{Volume: clienttest.MediumID(t, s.primary, "disk1"), Attachment: atoll.UUID{1}, Generation: 1, Pages: 256}
-	found, ok := service.Locate(t.Context(), gateway, r)
-	if !ok {
+	r := locate.Request{Volume: clienttest.MediumID(t, s.primary, "disk1"), Handle: atoll.UUID{1}, Item: 1, Size: 1 << 20}
+	found := service.Locate(t.Context(), gateway, r).Runs
+	if found == nil {
 		t.Fatal("the gateway gets no locations")
 	}
-	clienttest.WantError(t, found.Read(t.Context(), s.gateway.Nodes(), make([]byte, 1<<20), atoll.BlockSize), atoll.ErrCorrupt)
-	if _, ok := service.Locate(t.Context(), "another", r); ok {
-		t.Error("a server without a replica gets locations")
-	}
+	clienttest.WantError(t, found[0].Read(t.Context(), s.gateway.Nodes(), make([]byte, 1<<20), atoll.BlockSize), atoll.ErrCorrupt)
 	clienttest.Succeeds(t)(clienttest.DialAttachment(t, s.primary, "disk1", nbd.Attachment{ID: atoll.UUID{1}, Generation: 2}))
-	if _, ok := service.Locate(t.Context(), gateway, r); ok {
+	if service.Locate(t.Context(), gateway, r).Runs != nil {
 		t.Error("a connection that was replaced gets locations")
 	}
+}
+
+func TestReadsAtAServerWithoutAReplica(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, func(t *testing.T) {
+		s := newReplicaSetup(t)
+		s.gateway = servertest.Join(t, s.gateway)
+		s.awaitLocalRead(clienttest.DialNBD(t, s.gateway, "disk1"))
+	})
 }

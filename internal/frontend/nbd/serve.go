@@ -38,7 +38,6 @@ func (s *Frontend) Start(ctx context.Context, env *frontend.Env) error {
 		Name: "atoll_nbd_replica_read_bytes_total", Help: "Bytes that the gateway read from replicas itself instead of through a remote primary.",
 	})
 	env.Registry.MustRegister(s.replicaBytes)
-	env.Listen.HandlePeers(locateALPN, s.serveLocations)
 	o.Listeners = append(o.Listeners, env.Listen.Peer(ALPN))
 	s.nbd = nbd.Serve(o)
 	env.Listen.HandlePeers(settleALPN, s.followers.serveSettle)

@@ -2,11 +2,27 @@ package nbd
 
 import (
 	"bytes"
+	"encoding/hex"
 	"io"
+	"os"
+	"strings"
 	"testing"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
+
+// goldenExchange returns a request of a protocol and its answer.
+func goldenExchange(t testing.TB, protocol string) []byte {
+	text, err := os.ReadFile("testdata/v1." + protocol)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := hex.DecodeString(strings.Join(strings.Fields(string(text)), ""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
 
 // replayExchange decodes a request, sends it to a peer that replies with the rest of p, and returns what was sent.
 func replayExchange(p []byte) (r settleRequest, sent []byte, state gatewayState, err error) {

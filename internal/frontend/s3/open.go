@@ -62,13 +62,13 @@ func (b backend) Open(ctx context.Context, key *gateway.Key, bucket gateway.Buck
 		}
 	}}
 	if p.remote != nil {
-		visit.Primary = peer{b.peers, p.remote}
+		visit.Primary, visit.Replicas = peer{b.peers, p.remote}, b.env.ReplicaReader(p.remote)
 		return visit, nil
 	}
 	origin, _ := ctx.Value(originKey{}).(string)
 	p.local.Open.CountRequest(origin, 0)
 	if p.local.Open != nil && origin != "" {
-		visit.Locator = p.local.Open.LocatorFor(b.env.Catalog.State(), origin)
+		visit.Locator = p.local.Open.Locate
 	}
 	visit.Delete = func(ctx context.Context, check func() error) error {
 		return b.delete(ctx, who, bucket, p.local.Open, visit, check)

@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/locate"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -56,15 +58,15 @@ func testLargeReadsAtAnotherServer(t *testing.T) {
 
 	wantEqual(t, "the bytes from replicas", c.fromReplicas(t, func() {
 		h := b.wantContent("k", content).header
-		wantEqual(t, "the headers", fmt.Sprint(h["Etag"], h["X-Amz-Meta-Colour"], h["Upgrade"], h["Atoll-S3-Status"]), "["+etagOf(content)+"] [blue] [] []")
+		wantEqual(t, "the headers", fmt.Sprint(h["Etag"], h["X-Amz-Meta-Colour"], h["Atoll-S3-Locate"], h["Atoll-S3-Length"]), "["+etagOf(content)+"] [blue] [] []")
 	}), len(content))
 	wantEqual(t, "the bytes of a range from replicas", c.fromReplicas(t, func() {
 		got := b.want(206, "GET", "k", "", "Range", "bytes=4097-5000000")
 		wantEqual(t, "a range being right", got.body == content[4097:5000001], true)
 	}), 5000001-4097)
 	offer := b.sign(b.at(c.primary).request("GET", "k", ""))
-	offer.Header.Set("Atoll-S3-Locate", "atoll-s3-locate/1") // A client gets no locations.
-	b.expect(200, offer)
+	offer.Header.Set("Atoll-S3-Locate", locate.ALPN) // A client gets no locations.
+	wantEqual(t, "a client getting the content", b.expect(200, offer).body == content, true)
 
 	// The primary sends the content when the gateway is short of memory, and from a hole on.
 	share := c.gateway.Env().Memory.Share(budget.HTTP)
@@ -107,4 +109,40 @@ func testLargeReadsAtAnotherServer(t *testing.T) {
 	if err == nil || got != second[:len(got)] {
 		t.Errorf("a read across a mount's write ends after %d bytes with %v", len(got), err)
 	}
+}
+
+func TestReadsAtAServerWithoutAReplica(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testReadsAtAServerWithoutAReplica)
+}
+
+func testReadsAtAServerWithoutAReplica(t *testing.T) {
+	c := startCluster(t)
+	c.primary = servertest.Join(t, c.primary, "--s3", "127.0.0.1:0", "--redis", "none")
+	b, content := c.bucket(t, "elsewhere"), randomText(2<<20+1)
+	rec, err := c.primary.Env().Catalog.MediumByName(t.Context(), "elsewhere")
+	noError(t, err)
+	check := func(key, content string, want int) {
+		if rec.Encrypted() {
+			want = 0
+		}
+		wantEqual(t, "the bytes from replicas", c.fromReplicas(t, func() { b.wantContent(key, content) }), want)
+	}
+	b.want(200, "PUT", "k", content[:locate.MinBytes-1])
+	check("k", content[:locate.MinBytes-1], 0)
+	for _, size := range []int{locate.MinBytes, 1 << 20, len(content)} {
+		b.want(200, "PUT", "k", content[:size])
+		check("k", content[:size], size)
+	}
+
+	// The gateway returns to the replicas after a hole.
+	files, leave := c.files(t, "elsewhere")
+	defer leave()
+	sparse, err := files.Make(fs.Root, "sparse", fs.Make{Mode: 0o100644})
+	noError(t, err)
+	noError(t, files.Write(t.Context(), sparse.Ino, []byte(content[:1<<20]), 0, false))
+	noError(t, files.Write(t.Context(), sparse.Ino, []byte(content), 5<<20, false))
+	noError(t, files.Fsync(t.Context(), sparse.Ino))
+	check("sparse", content[:1<<20]+string(make([]byte, 4<<20))+content, 1<<20+len(content))
 }

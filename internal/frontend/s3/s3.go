@@ -20,7 +20,6 @@ import (
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/mediaset"
-	"github.com/atollstore/atoll/internal/stream"
 )
 
 // ALPN names the S3 gateway among servers. The protocol is HTTP/1.1.
@@ -41,8 +40,7 @@ type Config struct {
 	Addr    string   // Addr is the address for clients. Empty or "none" disables it.
 	Domains []string // Domains are those whose subdomains name buckets.
 	Keys    *crypt.Keyring
-	Nodes   *stream.Nodes // Nodes reads the replicas of large objects.
-	Healthy func() error  // Healthy returns an error while clients should use another server.
+	Healthy func() error // Healthy returns an error while clients should use another server.
 }
 
 // Frontend serves buckets over S3.
@@ -79,8 +77,8 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	f.places.init()
 	f.expiry.init()
 	f.gateway = gateway.New(gateway.Options{
-		Backend: backend{f}, Domains: f.cfg.Domains, Memory: env.Memory.Share(budget.HTTP), Nodes: f.cfg.Nodes, Log: env.Log,
-		Healthy: f.cfg.Healthy,
+		Backend: backend{f}, Domains: f.cfg.Domains, Memory: env.Memory.Share(budget.HTTP), Log: env.Log,
+		Healthy: f.cfg.Healthy, Locations: env.Locations, MinReplicaRead: env.MinReplicaRead,
 		CheckACLLevel: func() error {
 			return env.Catalog.State().RequireLevel(levelACLs, "a bucket's ACL or public access block", atoll.ErrUnsupported)
 		},
@@ -132,7 +130,7 @@ func (f *Frontend) Close() (err error) {
 			err = errors.Join(err, srv.Close())
 		}
 	}
-	context.AfterFunc(ctx, f.stop) // Shutdown does not wait for requests that have taken over their connection.
+	context.AfterFunc(ctx, f.stop) // This ends the requests that outlast Shutdown.
 	f.requests.Lock()
 	defer f.requests.Unlock()
 	f.stop()

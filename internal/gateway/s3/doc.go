@@ -10,7 +10,7 @@
 // Any server checks the signature and the permission. If another is the bucket's primary, it
 // forwards the request as it came, and the primary checks both again. A request is retried through a
 // takeover while it has certainly changed nothing and its body can be read again. For a large GET,
-// the primary sends only where the data are (replicaread.go).
+// the primary sends only where the data are (locate.go, replicaread.go).
 //
 // # Invariants
 //

@@ -5,14 +5,13 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"strconv"
 	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/locate"
 )
 
 // These headers are protocol between servers. They are removed from the requests of clients.
@@ -25,8 +24,8 @@ const (
 	headerKey = "Atoll-S3-Key"
 	// headerLabel has the source's label in the answer to such a read, in base64.
 	headerLabel = "Atoll-S3-Label"
-	// headerLocate offers to take locations in place of data, and headerStatus has the status of such an answer.
-	headerLocate, headerStatus = "Atoll-S3-Locate", "Atoll-S3-Status"
+	// headerLocate offers to take locations in place of data, and headerLength has the content's length in such an answer.
+	headerLocate, headerLength = "Atoll-S3-Locate", "Atoll-S3-Length"
 )
 
 var errNotPrimary = fmt.Errorf("the bucket has another primary: %w", atoll.ErrUnavailable)
@@ -41,8 +40,17 @@ func (q *request) forward() error {
 			return err
 		}
 	}
-	var conn atomic.Pointer[net.Conn]
-	ctx := httptrace.WithClientTrace(q.ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn.Store(&got.Conn) }})
+	err := q.askPrimary(q.r.Method == http.MethodGet && q.body.complete && q.visit.Replicas != nil)
+	if err == errNotFetched && q.body.rewind() {
+		return q.askPrimary(false)
+	}
+	return err
+}
+
+// askPrimary sends the request once, and relays the answer.
+func (q *request) askPrimary(takeLocations bool) error {
+	var connected atomic.Bool
+	ctx := httptrace.WithClientTrace(q.ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	out, err := http.NewRequestWithContext(ctx, q.r.Method, "", q.body.open())
 	if err != nil {
 		return err
@@ -54,8 +62,8 @@ func (q *request) forward() error {
 		out.Header.Set(headerBucket, q.bucketName)
 	}
 	out.Header.Set(headerScheme, q.scheme())
-	if q.r.Method == http.MethodGet && q.body.complete {
-		out.Header.Set(headerLocate, locateProtocol)
+	if takeLocations {
+		out.Header.Set(headerLocate, locate.ALPN)
 	}
 	if q.body.complete {
 		out.ContentLength = int64(len(q.body.head))
@@ -64,27 +72,27 @@ func (q *request) forward() error {
 	}
 	resp, err := q.visit.Primary.RoundTrip(out)
 	if err != nil {
-		q.committed = q.op.writes && conn.Load() != nil && (q.body.passedOn() || q.form != nil && !q.body.rewind())
+		q.committed = q.op.writes && connected.Load() && (q.body.passedOn() || q.form != nil && !q.body.rewind())
 		return fmt.Errorf("forward to the bucket's primary: %v: %w", err, atoll.ErrUnreachable)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusMisdirectedRequest {
 		return errNotPrimary
 	}
-	status, located := resp.StatusCode, resp.StatusCode == http.StatusSwitchingProtocols
-	if located {
-		if status, _ = strconv.Atoi(resp.Header.Get(headerStatus)); status != http.StatusOK && status != http.StatusPartialContent {
-			return fmt.Errorf("the bucket's primary has locations for the status %d: %w", status, atoll.ErrCorrupt)
-		}
+	if takeLocations && resp.Header.Get(headerLocate) != "" {
+		return q.relayLocated(resp)
 	}
-	for _, name := range []string{"Connection", "Upgrade", headerStatus} {
+	q.beginAs(resp)
+	return q.relay(resp)
+}
+
+// beginAs begins the answer as the primary has.
+func (q *request) beginAs(resp *http.Response) {
+	for _, name := range []string{"Connection", headerLocate, headerLength} {
 		resp.Header.Del(name)
 	}
 	maps.Copy(q.w.Header(), resp.Header)
-	if q.begin(status); located {
-		return q.relayPieces(resp, *conn.Load())
-	}
-	return q.relay(resp)
+	q.begin(resp.StatusCode)
 }
 
 // lostPrimary describes a failure after the primary has begun to answer.

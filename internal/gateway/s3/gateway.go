@@ -9,10 +9,10 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/locate"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/retry"
-	"github.com/atollstore/atoll/internal/stream"
 )
 
 const (
@@ -53,10 +53,12 @@ type Bucket struct {
 type Visit struct {
 	// Files is a client without the option Hold, which other requests may share.
 	Files *fs.Client
-	// Locator, unless nil, finds the blocks of Files that the forwarding server has.
+	// Locator, unless nil, finds the blocks of Files for the forwarding server.
 	Locator volume.Locator
 	// Primary sends a request to ServePeer at the bucket's primary.
 	Primary http.RoundTripper
+	// Replicas, unless nil, reads at the locations that Primary gives.
+	Replicas *locate.Reader
 	// Leave ends the visit. stale says that the bucket may be elsewhere by now.
 	Leave func(stale bool)
 	// Delete removes the bucket if check, which runs while no other request does, returns nil. Files is
@@ -89,9 +91,10 @@ type Options struct {
 	Domains []string
 	// Memory is for the buffers of requests.
 	Memory *budget.Share
-	// Nodes reads the data of large objects whose primary is another server.
-	Nodes *stream.Nodes
-	Log   *slog.Logger
+	// Locations tells other servers where the data of a GET are, if it has at least MinReplicaRead bytes.
+	Locations      *locate.Server
+	MinReplicaRead int
+	Log            *slog.Logger
 	// Healthy returns an error while clients should use another server.
 	Healthy func() error
 	// CheckACLLevel returns an error while some server may not know ACLs and public access blocks.

@@ -110,8 +110,9 @@ func (q *request) sendObject(o object) error {
 	if q.r.Method == http.MethodHead {
 		content.size = 0
 	}
-	if p := q.firstPiece(content); p.runs != nil {
-		return q.sendPieces(q.describeSpan(o, s, partial), content, p)
+	first := q.firstPiece(*content)
+	if first.Runs != nil {
+		return q.sendLocations(q.describeSpan(o, s, partial), *content, first)
 	}
 	buf, release := q.buffer(content.size)
 	defer release()

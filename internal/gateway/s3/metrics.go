@@ -24,7 +24,7 @@ func newMetrics() *metrics {
 		received: prometheus.NewCounter(options("received_bytes_total", "Bytes in the bodies of these requests.")),
 		sent:     prometheus.NewCounter(options("sent_bytes_total", "Bytes in the bodies of their answers.")),
 
-		replicaRead: prometheus.NewCounter(options("replica_read_bytes_total", "Bytes of objects that this server has read from its own replica, at the locations that the primary gave.")),
+		replicaRead: prometheus.NewCounter(options("replica_read_bytes_total", "Bytes of objects that this server has read from replicas, at the locations that the primary gave.")),
 	}
 	m.requests.WithLabelValues("GetObject", "200") // Dashboards find the series before the first request.
 	m.seconds.WithLabelValues("GetObject")

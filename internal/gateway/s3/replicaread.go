@@ -1,177 +1,168 @@
 package s3
 
 import (
-	"bufio"
 	"context"
+	"errors"
 	"io"
-	"net"
 	"net/http"
 	"strconv"
-	"time"
+	"sync"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/locate"
 )
-
-// A large GET at another server takes only the locations of the data from the primary, and the data from its
-// own replica. The primary holds the file until the last piece is confirmed, so it can
-// send the content itself after any failure. The connection serves no further request.
 
 const (
-	// minReplicaRead is the size from which this saves more than a new connection costs.
-	minReplicaRead = 4 << 20
-	// replicaWait bounds the read of one piece, unless the local disk hangs in the middle of it.
-	replicaWait = 5 * time.Second
+	// piecesAhead is how many pieces of a GET are in memory at a time, so that disks and links work together.
+	piecesAhead = 3
+	// After a failure the primary sends minForwarded pieces, and twice as many after each further one in a row.
+	minForwarded, maxForwarded = 4, 256
 )
 
-// errGatewayLeft is not logged: the gateway's client has left, or the gateway logs the failure.
-var errGatewayLeft = refuse(400, "RequestTimeout", "The gateway takes no more data.")
+// errNotFetched means that the answer has not begun, and that the primary must be asked for the content itself.
+var errNotFetched = errors.New("replica not read")
 
-// firstPiece returns an empty piece unless the primary should answer with locations.
-func (q *request) firstPiece(content *fileReader) piece {
-	if !q.peer || q.r.Header.Get(headerLocate) != locateProtocol || q.visit.Locator == nil || content.size < minReplicaRead {
-		return piece{}
-	}
-	return q.locate(content)
+// pieceBytes returns how much of an object is located at once.
+func (g *Gateway) pieceBytes() int { return min(4*locate.BufferSize(0, g.MinReplicaRead), largeBuffer) }
+
+// locatedGet is the gateway's side of a GET that the primary has answered with locations.
+type locatedGet struct {
+	q         *request
+	body      io.Reader
+	handle    atoll.UUID
+	off, size int64 // The client has got the content before off.
+	buffers   [][]byte
 }
 
-// locate returns the piece at which content stands. It is empty if only a read can get the data, or tell what has failed.
-func (q *request) locate(content *fileReader) piece {
-	p := piece{skip: int(content.off % atoll.BlockSize)}
-	p.size = int(min(content.size, int64(maxPiecePages*atoll.BlockSize-p.skip)))
-	p.runs = q.store.Locate(q.ctx, content.of.Ino, content.off/atoll.BlockSize, int64(p.pages()), maxPieceRuns, q.visit.Locator)
-	if p.runs == nil || q.store.unchanged(content.of) != nil {
-		return piece{}
+// relayLocated answers with data from replicas.
+func (q *request) relayLocated(resp *http.Response) error {
+	size, badSize := strconv.ParseInt(resp.Header.Get(headerLength), 10, 64)
+	g := &locatedGet{q: q, body: resp.Body, size: size}
+	first, err := locate.ReadPiece(resp.Body)
+	if errors.Join(err, badSize, g.handle.UnmarshalText([]byte(resp.Header.Get(headerLocate)))) != nil {
+		return errNotFetched
 	}
-	return p
-}
-
-// sendPieces is the primary's side. The answer's headers are set.
-func (q *request) sendPieces(status int, content *fileReader, p piece) error {
-	h := q.w.Header()
-	h.Set(headerStatus, strconv.Itoa(status))
-	h.Set("Connection", "Upgrade")
-	h.Set("Upgrade", locateProtocol)
-	conn, buffered, err := http.NewResponseController(q.w).Hijack()
-	if q.status = status; err != nil {
-		return err
-	}
-	defer conn.Close()
-	defer context.AfterFunc(q.ctx, func() { _ = conn.Close() })()
-	send := func(data []byte) error {
-		_ = conn.SetDeadline(time.Now().Add(2 * idle)) // The gateway gives its client half of that. The calls report a dead connection.
-		_, _ = buffered.Write(data)                    // Flush reports the error.
-		if buffered.Flush() != nil {
-			return errGatewayLeft
-		}
-		return nil
-	}
-	_, _ = buffered.WriteString("HTTP/1.1 101 Switching Protocols\r\n")
-	_ = h.Write(buffered) // The first send reports the error.
-	_, _ = buffered.WriteString("\r\n")
-	for ; ; p = q.locate(content) {
-		if err := send(p.encode()); err != nil {
-			return err
-		}
-		if p.runs == nil {
+	total := int64(first.Skip) + size
+	want := locate.BufferSize(0, int(min(total, int64(q.pieceBytes()))))
+	for len(g.buffers) < piecesAhead && int64(len(g.buffers)*want) < total {
+		buf, release := q.buffer(int64(want))
+		defer release()
+		if len(buf) < want { // Memory is short.
 			break
 		}
-		reply, err := buffered.ReadByte()
-		if err != nil {
-			return errGatewayLeft
-		}
-		if reply != nextPiece {
-			break
-		}
-		if content.skip(p.size); content.size == 0 {
-			return nil
-		}
+		g.buffers = append(g.buffers, buf)
 	}
-	buf, release := q.buffer(content.size)
-	defer release()
-	if err := content.copyTo(send, buf, 0); err != nil {
+	more := int64(first.Size) < size
+	if more && q.visit.Replicas.Connect(q.ctx) != nil {
+		return errNotFetched
+	}
+	if g.buffers == nil || !q.visit.Replicas.Fetch(q.ctx, first, g.buffers[0]) {
+		return errNotFetched
+	}
+	resp.Header.Set("Content-Length", strconv.FormatInt(size, 10))
+	q.beginAs(resp)
+	if err := g.send(g.buffers[0][first.Skip:][:first.Size]); err != nil {
 		return err
 	}
-	// The gateway closes first. Linux drops the unsent bytes of a closed socket after seconds, if a slow client holds them up.
-	_, _ = buffered.ReadByte()
+	if more {
+		return g.sendRest()
+	}
+	g.drain()
 	return nil
 }
 
-// relayPieces is the gateway's side. The answer has begun, and conn is the connection below resp.
-func (q *request) relayPieces(resp *http.Response, conn net.Conn) error {
-	defer context.AfterFunc(q.ctx, func() { _ = conn.Close() })()
-	left, err := strconv.ParseInt(resp.Header.Get("Content-Length"), 10, 64)
-	if err != nil {
-		return err
-	}
-	buf, release := q.buffer(largeBuffer)
-	defer release()
-	in := bufio.NewReader(patientReader{resp.Body, conn})
-	for left > 0 {
-		p, err := readPiece(in)
-		if err != nil {
-			return q.lostPrimary(err)
-		}
-		if p.runs == nil {
-			break
-		}
-		reply := byte(nextPiece)
-		if !q.readReplica(p, buf) {
-			reply = streamRest
-		}
-		_ = conn.SetWriteDeadline(time.Now().Add(idle)) // The write reports a dead connection.
-		if _, err := conn.Write([]byte{reply}); err != nil {
-			return q.lostPrimary(err)
-		}
-		if reply == streamRest {
-			break
-		}
-		q.metrics.replicaRead.Add(float64(p.size))
-		if err := q.write(buf[p.skip:][:p.size]); err != nil {
+func (g *locatedGet) send(fetched []byte) error {
+	g.q.metrics.replicaRead.Add(float64(len(fetched)))
+	g.off += int64(len(fetched))
+	return g.q.write(fetched)
+}
+
+// sendRest sends all after the first piece, and lets the primary release the file.
+func (g *locatedGet) sendRest() error {
+	for pieces := minForwarded; g.off < g.size; pieces = min(2*pieces, maxForwarded) {
+		from := g.off
+		if err := g.sendFromReplicas(); err != nil {
 			return err
 		}
-		left -= int64(p.size)
-	}
-	for left > 0 {
-		n, err := in.Read(buf[:min(left, int64(len(buf)))])
-		if err != nil {
-			return q.lostPrimary(err)
+		if g.off > from {
+			pieces = minForwarded
 		}
+		if err := g.sendFromPrimary(min(int64(pieces*g.q.pieceBytes()), g.size-g.off)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendFromReplicas sends pieces up to the content's end, or to one that cannot be read.
+func (g *locatedGet) sendFromReplicas() error {
+	var reads sync.WaitGroup
+	defer reads.Wait()
+	ctx, cancel := context.WithCancel(g.q.ctx)
+	defer cancel()
+	next, results := g.off, make([]chan []byte, len(g.buffers))
+	start := func(slot int) {
+		r := locate.Request{Handle: g.handle, Off: next, Size: int(min(int64(g.q.pieceBytes()), g.size-next))}
+		next += int64(r.Size)
+		if r.Size > 0 {
+			reads.Go(func() { results[slot] <- g.fetch(ctx, r, g.buffers[slot]) })
+		}
+	}
+	for slot := range results {
+		results[slot] = make(chan []byte, 1)
+		start(slot)
+	}
+	for slot := 0; g.off < g.size; slot = (slot + 1) % len(results) {
+		fetched := <-results[slot]
+		if fetched == nil {
+			break
+		}
+		if err := g.send(fetched); err != nil {
+			return err
+		}
+		start(slot)
+	}
+	return nil
+}
+
+// fetch returns the bytes of a request, which lie in buf, or nil.
+func (g *locatedGet) fetch(ctx context.Context, r locate.Request, buf []byte) []byte {
+	p, ok := g.q.visit.Replicas.Read(ctx, r, buf)
+	if !ok || p.Size != r.Size {
+		return nil
+	}
+	return buf[p.Skip:][:p.Size]
+}
+
+// sendFromPrimary has the primary send the next bytes. Asking for none at the content's end only ends its answer.
+func (g *locatedGet) sendFromPrimary(size int64) error {
+	q, buf := g.q, g.buffers[0]
+	g.flush()
+	err := q.visit.Replicas.Forward(q.ctx, g.handle, g.off, int(size))
+	for end := g.off + size; err == nil && g.off < end; {
+		var n int
+		n, err = g.body.Read(buf[:min(int64(len(buf)), end-g.off)])
 		if err := q.write(buf[:n]); err != nil {
 			return err
 		}
-		left -= int64(n)
+		g.off += int64(n)
+	}
+	switch {
+	case err != nil && g.off < g.size:
+		return q.lostPrimary(err)
+	case err == nil && g.off == g.size:
+		g.drain()
 	}
 	return nil
 }
 
-// readReplica tries to read the pages of a piece into buf, and reports whether it has.
-func (q *request) readReplica(p piece, buf []byte) bool {
-	if len(buf) < p.pages()*atoll.BlockSize { // Memory is short.
-		return false
-	}
-	ctx, cancel := context.WithTimeout(q.ctx, replicaWait)
-	defer cancel()
-	for _, r := range p.runs {
-		size := len(r.Checks) * atoll.BlockSize
-		if err := r.Read(ctx, q.Nodes, buf[:size], r.At); err != nil {
-			q.Log.DebugContext(q.ctx, "replica not read; the primary sends the rest", "id", q.id, "err", err)
-			return false
-		}
-		buf = buf[size:]
-	}
-	return true
+// drain reads the end of the primary's answer, so that the connection can be reused.
+func (g *locatedGet) drain() {
+	g.flush()
+	_, _ = g.body.Read(make([]byte, 1)) // The client needs nothing more.
 }
 
-// patientReader gives each read from a connection the time idle.
-type patientReader struct {
-	io.Reader
-	conn net.Conn
-}
-
-// Read implements io.Reader.
-func (r patientReader) Read(p []byte) (int, error) {
-	if err := r.conn.SetReadDeadline(time.Now().Add(idle)); err != nil {
-		return 0, err
-	}
-	return r.Reader.Read(p)
+// flush keeps the client from waiting for the primary.
+func (g *locatedGet) flush() {
+	_ = http.NewResponseController(g.q.w).Flush() // The next write reports a dead connection.
 }

@@ -4,55 +4,66 @@ import (
 	"context"
 	"time"
 
+	"github.com/atollstore/atoll/internal/locate"
 	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
-// LocatedRun is a run of a file's pages that lie together in the volume, from the byte At on.
-type LocatedRun struct {
-	At int64
-	volume.Located
-}
-
-// Locate is a Peek of whole pages that leaves fetching the data to another server. The runs cover the pages in
-// order. It returns nil if the caller must use Peek, which also reports any error: for holes, for data that are
-// still in memory, and for more than most runs.
-func (c *Client) Locate(ctx context.Context, ino uint64, page, pages int64, most int, locate volume.Locator) []LocatedRun {
+// Locate is a Read that leaves fetching the data to another server. It refuses if the caller must use Read, which
+// also reports any error: for holes, for data that are scattered or still in memory, and beyond the file's end.
+func (c *Client) Locate(ctx context.Context, ino uint64, r locate.Request, locator volume.Locator) locate.Piece {
 	f := c.f
 	defer f.did(opRead, time.Now())
 	if f.enter() != nil {
-		return nil
+		return locate.Piece{}
 	}
 	defer f.exit()
 	in, err := f.get(ino)
 	if err != nil {
-		return nil
+		return locate.Piece{}
 	}
 	defer f.put(in)
-	defer f.epochs.exit(f.epochs.enter()) // The pages are not given to another file meanwhile (F3).
-	var found []LocatedRun
-	for _, r := range f.storedRuns(in, page, pages, most) {
-		l, ok := f.vol.Locate(ctx, r.at*pageSize, r.n*pageSize, locate)
-		if !ok {
-			return nil
-		}
-		found = append(found, LocatedRun{r.at * pageSize, l})
+	p := f.locateAt(ctx, in, r, r.Flags&locate.KeepAtime != 0 || !c.atime.Load(), locator)
+	if p.Runs == nil || c.commitRead(ctx, in) != nil {
+		return locate.Piece{}
 	}
-	if c.commitRead(ctx, in) != nil {
-		return nil
-	}
-	return found
+	return p
 }
 
-// storedRuns returns where some pages of a file lie in the volume, or nil unless that has them all in at most so many runs.
-func (f *FS) storedRuns(in *inode, page, pages int64, most int) (runs []run) {
+// locateAt is to Locate what readAt is to Read.
+func (f *FS) locateAt(ctx context.Context, in *inode, r locate.Request, keepAtime bool, locator volume.Locator) locate.Piece {
+	defer f.epochs.exit(f.epochs.enter()) // The pages are not given to another file meanwhile (F3).
 	in.mu.Lock()
-	defer in.mu.Unlock()
-	if !in.isReg() || in.inline != nil || len(in.segs) > 0 || page < 0 || f.index.confirm(nil) != nil {
+	size := min(int64(r.Size), in.size-r.Off)
+	runs := f.storedRuns(in, r.Off, size)
+	if runs != nil && !keepAtime {
+		f.accessed(in)
+	}
+	in.mu.Unlock()
+	p := locate.Piece{Skip: int(r.Off % pageSize), Size: int(size)}
+	for _, run := range runs {
+		found, ok := f.vol.Locate(ctx, run.at*pageSize, run.n*pageSize, locator)
+		if !ok {
+			return locate.Piece{}
+		}
+		p.Runs = append(p.Runs, volume.LocatedRun{At: run.at * pageSize, Located: found})
+	}
+	return p
+}
+
+// storedRuns returns where the pages of some bytes lie in the volume, or nil unless that has them all in few runs.
+// in is locked.
+func (f *FS) storedRuns(in *inode, off, size int64) (runs []run) {
+	if !in.isReg() || in.inline != nil || off < 0 || size <= 0 || f.index.confirm(nil) != nil {
 		return nil
 	}
-	for end := page + pages; page < end; {
+	page, end := off/pageSize, (off+size-1)/pageSize+1
+	dirty := in.seg(page)
+	if dirty < len(in.segs) && in.segs[dirty].page < end {
+		return nil
+	}
+	for page < end {
 		at, n, err := f.where(in, page, end-page)
-		if err != nil || at < 0 || len(runs) == most {
+		if err != nil || at < 0 || len(runs) == locate.MaxRuns {
 			return nil
 		}
 		runs, page = append(runs, run{at, n}), page+n

@@ -22,6 +22,12 @@ type Located struct {
 	Checks  []uint16        // Each page has the check bits of its location.
 }
 
+// LocatedRun is a located range that begins at the byte At of the volume.
+type LocatedRun struct {
+	At int64
+	Located
+}
+
 // Locator is medium.Medium.Locate, possibly with further conditions.
 type Locator func(o atoll.Ordinal, block, n atoll.BlockNo) (medium.Extent, bool)
 
@@ -107,7 +113,7 @@ func readExtent(ctx context.Context, nodes *stream.Nodes, e medium.Extent, page 
 		return nil
 	}
 	sums := make([]uint32, e.Blocks)
-	if err := nodes.ReadSums(ctx, e.Segment, e.Block, dst, sums); err != nil {
+	if err := nodes.ReadNearest(ctx, e.Segment, e.Block, dst, sums); err != nil {
 		return err
 	}
 	for i, sum := range sums {

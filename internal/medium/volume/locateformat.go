@@ -9,7 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium"
 )
 
-// encodedExtent is the size of an extent in the protocol "atoll-locate/1", which internal/frontend/nbd specifies.
+// encodedExtent is the size of an extent in the protocol that internal/locate specifies.
 const encodedExtent = 24
 
 // AppendTo encodes l for another server.

@@ -1,0 +1,32 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"net"
+
+	"github.com/atollstore/atoll/internal/frontend"
+	"github.com/atollstore/atoll/internal/locate"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/route"
+)
+
+// startReplicaReads gives the frontends both sides of package locate.
+func (s *Server) startReplicaReads(env *frontend.Env) {
+	client := locate.NewClient(s.nodes, s.log)
+	s.onStop(client.Close)
+	env.MinReplicaRead = cmp.Or(s.opts.Machine.MinReplicaRead, locate.MinBytes)
+	env.ReplicaReader = func(primary *route.Remote) *locate.Reader {
+		return client.Reader(primary.Process, primary.Dialer(locate.ALPN))
+	}
+	env.Locations = new(locate.Server)
+	env.Listen.HandlePeers(locate.ALPNVersion1, locate.RefuseVersion1)
+	env.Listen.HandlePeers(locate.ALPN, func(ctx context.Context, conn net.Conn) {
+		state := conn.(*tls.Conn).ConnectionState()
+		origin := mediaset.Origin(&state)
+		env.Locations.Serve(ctx, conn, func(ctx context.Context, r locate.Request) locate.Piece {
+			return s.exports.Locate(ctx, origin, r)
+		})
+	})
+}
