@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
+	"github.com/atollstore/atoll/internal/locate"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/route"
@@ -35,6 +36,8 @@ type farRequest struct {
 	Path      string `json:"path,omitempty"`
 	Exclusive bool   `json:"exclusive,omitempty"`
 	Place     string `json:"place,omitempty"` // Place is fs.SessionOptions.Place.
+
+	Handle atoll.UUID `json:"handle,omitzero"` // Handle names the mount in requests for locations.
 }
 
 // farReply is the second. Code is empty if all is well.
@@ -47,12 +50,13 @@ type farReply struct {
 // attachFar mounts what another server has open.
 func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote, paused *fuse.Paused) (*mounted, error) {
 	r := m.record()
-	q := farRequest{Name: m.Name, Path: m.Path, Exclusive: fuse.IsExclusive(r.Flags), Place: f.place(m)}
+	q := farRequest{Name: m.Name, Path: m.Path, Exclusive: fuse.IsExclusive(r.Flags), Place: f.place(m), Handle: locate.NewHandle()}
 	conn, err := dialFar(ctx, n, q)
 	if err != nil {
 		return nil, fmt.Errorf("mount %s from server %s: %w", m.Name, n.Process.Host, err)
 	}
 	o := fuse.Options{Name: m.Name, ReadOnly: r.ReadOnly || strings.Contains(m.Name, "@"), Flags: r.flags(), Exclusive: q.Exclusive, Kernel: f.opts.Kernel, Log: f.log}
+	o.Replicas = f.replicas(n, q.Handle)
 	var mount *fuse.Mount
 	if paused != nil {
 		life, cancel := f.untilEnd(m) // A replay may take longer than ctx allows, and each of its steps has a deadline.
@@ -150,7 +154,8 @@ func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
 	if err != nil || jerr != nil {
 		return cmpErr(err, jerr)
 	}
-	return f.serveVisit(ctx, conn, visit, q.Path, fuse.Options{Name: q.Name, Root: root, Exclusive: q.Exclusive, Place: q.Place, Log: f.log})
+	o := fuse.Options{Name: q.Name, Root: root, Exclusive: q.Exclusive, Place: q.Place, Locations: f.locations(visit, q.Handle), Log: f.log}
+	return f.serveVisit(ctx, conn, visit, q.Path, o)
 }
 
 // serveVisit answers a kernel elsewhere until it, the file system or this server ends.

@@ -114,6 +114,8 @@ type Mounts struct {
 	wg  *sync.WaitGroup
 	log *slog.Logger
 
+	countReplicaRead func(bytes int)
+
 	mu sync.Mutex
 	by map[string]*fileMount // by directory
 
@@ -165,6 +167,7 @@ func New(cfg Config) *Mounts {
 // Start implements frontend.Frontend.
 func (f *Mounts) Start(_ context.Context, env *frontend.Env) error {
 	f.env, f.wg, f.log = env, env.Group, env.Log
+	f.countReplicaRead = countReplicaReads(env.Registry)
 	f.restore()
 	env.Media.SetMounts(f.of)
 	env.Listen.HandlePeers(ALPN, f.serveRemote)

@@ -3,6 +3,7 @@ package fuse
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -138,6 +139,7 @@ func (r *relay) awaitAdmission() error {
 func (m *Mount) relay(conn net.Conn, t *ticket) *relay {
 	r := &relay{m: m, conn: conn, fence: m.fence, lease: t.Lease, files: newOpenFiles(t), stash: -1}
 	r.checkpoints, r.begun, r.ended = make(chan controlMessage, 1), make(chan struct{}), make(chan struct{})
+	r.reads.life, r.reads.cancel = context.WithCancel(context.Background())
 	if t.Init != nil {
 		close(r.begun)
 	}
@@ -225,6 +227,7 @@ type relay struct {
 	trips roundTrips
 	fresh newFiles
 	files *openFiles
+	reads replicaReads
 
 	checkpoints chan controlMessage // the server's answers
 	begun       chan struct{}       // begun is closed when the server has accepted INIT or a ticket.
@@ -251,7 +254,9 @@ func (r *relay) ask(p []byte) {
 		r.trips.begin(p)
 		r.fresh.asked(p)
 		r.m.journal.asked(p)
-		_ = r.send(p) // answer tells
+		if !r.startReplicaRead(p) {
+			_ = r.send(p) // answer tells
+		}
 	}
 }
 
@@ -376,6 +381,7 @@ func (r *relay) answer() {
 	_ = r.conn.Close()
 	close(r.ended)
 	close(news)
+	r.reads.stop()
 	r.m.stopCheckpoints()
 	if !errors.Is(err, unix.ENODEV) && r.keepForRecovery() {
 		r.m.log.Warn("connection to the server of a mounted file system lost; the mount waits", "err", err)
@@ -489,6 +495,7 @@ func (r *relay) run(c controlMessage) unix.Errno {
 
 // stop is the relay's part of a pause.
 func (r *relay) stop() {
+	r.reads.stop()
 	r.news.Wait()
 	r.stopMu.Lock()
 	defer r.stopMu.Unlock()

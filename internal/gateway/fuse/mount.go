@@ -54,6 +54,9 @@ type Options struct {
 	Leaving <-chan struct{}
 	// Usage reports on the mount to the primary that serves it. It may be nil.
 	Usage *Usage
+	// Replicas is for Relay, and Locations for Serve. Unless both are set, all data pass through Serve.
+	Replicas  *Replicas
+	Locations *Locations
 	// Kernel is nil except in a simulation.
 	Kernel Kernel
 
@@ -93,6 +96,8 @@ type Mount struct {
 	wg      sync.WaitGroup
 	hangUp  func() // of a far one that is not root's: it answers with errors from then on
 
+	replicas *Replicas // This is nil unless a relay may read from replicas.
+
 	done     chan struct{} // see Done
 	lost     chan struct{} // see Lost
 	pausing  chan struct{} // closed by Pause
@@ -112,7 +117,7 @@ type Mount struct {
 
 func newMount(dir string, dev *device, o Options) *Mount {
 	return &Mount{
-		dir: dir, dev: dev, fence: o.fence, log: o.Log, checkpointed: make(chan struct{}),
+		dir: dir, dev: dev, fence: o.fence, replicas: o.Replicas, log: o.Log, checkpointed: make(chan struct{}),
 		done: make(chan struct{}), lost: make(chan struct{}), pausing: make(chan struct{}), released: make(chan struct{}),
 	}
 }

@@ -59,6 +59,8 @@ type remote struct {
 	over    chan struct{} // over is closed when Serve returns.
 
 	calls pendingCalls
+
+	stopLocating func() // This returns once no request for locations runs or comes.
 }
 
 // Serve answers the requests that come over a connection, until the connection or ctx ends, or the mount at the other
@@ -87,6 +89,7 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 	})
 	defer close(c.over)
 	defer context.AfterFunc(ctx, c.hangUp)()
+	c.stopLocating = c.offerLocations()
 	c.helpers.Go(c.awaitPause)
 	err := c.read(limit)
 	c.hangUp()
@@ -95,6 +98,7 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 		c.responder.cancel() // Otherwise a request that waits for a lock would keep the mount.
 	}
 	close(c.ended) // Calls fail only after cancel, so recall cannot take them for done.
+	c.stopLocating()
 	c.requests.Wait()
 	c.helpers.Wait()
 	if c.responder != nil {
@@ -401,6 +405,7 @@ func (c *remote) awaitPause() {
 		c.o.Log.Warn("remote mount not paused; it depends on its journal")
 		return
 	}
+	c.stopLocating()
 	c.requests.Wait()
 	t, err := c.responder.park()
 	if err == nil {
