@@ -86,7 +86,8 @@ func (m *machine) boot() {
 	go p.run(ctx, cfg, server.Options{Log: p.logger(), Version: "simulated", Machine: server.Machine{
 		Net: p, NewPoller: p.newPoller, Disks: mounts{p}, Store: &watchedStore{KV: w.etcd.Client(p.name), machine: m}, Hostname: m.name, PID: pid,
 		CheckpointBytes: w.plan.checkpointBytes, ManifestAfter: w.plan.manifestAfter, ObserveCipher: w.keyStreams.Observe, Kernel: p,
-		ChainBlocks: w.plan.chainBlocks,
+		ChainBlocks:    w.plan.chainBlocks,
+		MinReplicaRead: w.plan.minReplicaRead,
 	}, MountHolder: noHolderProcess})
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/locate"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 )
 
@@ -28,6 +29,7 @@ type plan struct {
 	checkpointBytes int64
 	manifestAfter   int
 	chainBlocks     int
+	minReplicaRead  int
 }
 
 const keyFile = workDir + "/cluster.key"
@@ -37,6 +39,7 @@ func (w *world) drawPlan() {
 		kinds: subset(w, kinds), actions: subset(w, actions), faults: subset(w, subset(w, faults)), longestFault: time.Minute,
 		etcdDelay: w.between(time.Millisecond/2, 10*time.Millisecond), checkpointBytes: pick[int64](w, 256<<10, 2<<20, 1<<30),
 		manifestAfter: []int{4, 8, 32}[w.seed%3], chainBlocks: []int{64, 2, 8, 2}[w.seed%4], flapping: w.seed%4 >= 2,
+		minReplicaRead: []int{locate.MinBytes, 1, 1, 8 << 10}[w.seed%4],
 	}
 	if w.oneIn(5) {
 		w.plan.longestFault = pick(w, 15*time.Minute, 15*time.Minute, 15*time.Minute, 3*time.Hour)
@@ -45,6 +48,7 @@ func (w *world) drawPlan() {
 	w.net.SetBandwidth(mbits * 1e6 / 8)
 	w.logf("links of %d Mbit/s, etcd within %v, checkpoints after %d bytes, manifests after %d segments, chains from %d blocks",
 		mbits, w.plan.etcdDelay, w.plan.checkpointBytes, w.plan.manifestAfter, w.plan.chainBlocks)
+	w.logf("replica reads from %d bytes", w.plan.minReplicaRead)
 }
 
 // drawSettings returns the flags of all servers. Most seeds shorten the long waits, which cost real time too.
