@@ -69,18 +69,20 @@ func readEverywhere(t *testing.T, c *rig.Cluster, readers []*rig.Server, good fu
 		must(t, err)
 		must(t, s.Shape(sharedMbits))
 	}
+	must(t, c.Idle(t.Context()))
+	idle, idleSeconds := sentDuring(t, c, func() { time.Sleep(3 * time.Second) })
+	t.Logf("sent in %.1f idle seconds, which is subtracted in proportion: %d", idleSeconds, idle)
 	measure := func(what string, read func(*rig.Server) error) {
-		must(t, c.Idle(t.Context()))
-		before, begun := sentByEach(t, c), time.Now()
-		var g errgroup.Group
-		for _, s := range readers {
-			g.Go(func() error { return read(s) })
-		}
-		must(t, g.Wait())
-		seconds, sent := time.Since(begun).Seconds(), sentByEach(t, c)
+		sent, seconds := sentDuring(t, c, func() {
+			var g errgroup.Group
+			for _, s := range readers {
+				g.Go(func() error { return read(s) })
+			}
+			must(t, g.Wait())
+		})
 		delivered, network := int64(len(readers))*sharedBytes, int64(0)
 		for i := range sent {
-			sent[i] -= before[i]
+			sent[i] = max(1, sent[i]-int64(float64(idle[i])*seconds/idleSeconds))
 			network += sent[i]
 		}
 		t.Logf("%s: %.3f network bytes for a byte, %.1f times the busiest link's bytes, the speed of %.1f links; sent: %d", what,
@@ -99,6 +101,16 @@ func readEverywhere(t *testing.T, c *rig.Cluster, readers []*rig.Server, good fu
 		}
 		return nil
 	})
+}
+
+func sentDuring(t *testing.T, c *rig.Cluster, work func()) (sent []int64, seconds float64) {
+	before, begun := sentByEach(t, c), time.Now()
+	work()
+	sent = sentByEach(t, c)
+	for i := range sent {
+		sent[i] -= before[i]
+	}
+	return sent, time.Since(begun).Seconds()
 }
 
 // sentByEach returns how many bytes each server has put on its link.
