@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"context"
 	"slices"
 	"sync/atomic"
 
@@ -24,7 +25,9 @@ func (f *remoteDevice) readReplica(p []byte, off int64) bool {
 	if !suits || a == nil || f.Ended() || !r.ShouldTry() {
 		return false
 	}
-	piece, ok := r.Read(f.life, locate.Request{Volume: a.Volume, Handle: a.ID, Item: a.Generation, Off: off, Size: len(p)}, p)
+	ctx, cancel := context.WithTimeout(f.life, atoll.RequestTimeout) // Forwarding must fit into a guest's timeout too.
+	defer cancel()
+	piece, ok := r.Read(ctx, locate.Request{Volume: a.Volume, Handle: a.ID, Item: a.Generation, Off: off, Size: len(p)}, p)
 	if !ok || piece.Size != len(p) {
 		r.dense.Store(false)
 		return false

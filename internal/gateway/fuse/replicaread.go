@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 	"sync"
+	"time"
 	"unsafe"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -18,6 +19,9 @@ import (
 
 // A server's relay answers large READs from replicas. The kernel keeps their pages locked until the answer, so a
 // notice of a later change waits for it, as it does for an answer of the primary.
+
+// replicaMemoryWait is how long a READ waits for memory before it is forwarded.
+const replicaMemoryWait = time.Second
 
 // Replicas lets a relay read from replicas.
 type Replicas struct {
@@ -81,7 +85,9 @@ func (r *relay) readReplica(ctx context.Context, in *gofuse.ReadIn) bool {
 	}
 	size, claim := locate.BufferSize(request.Off, request.Size), from.Memory.Claim()
 	defer claim.Release()
-	if claim.Wait(ctx, 2*int64(size)) != nil { // The node fills a buffer of its own.
+	waiting, cancel := context.WithTimeout(ctx, replicaMemoryWait)
+	defer cancel()
+	if claim.Wait(waiting, 2*int64(size)) != nil { // The node fills a buffer of its own.
 		return false
 	}
 	buf := host.Alloc(size)

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/locate"
@@ -28,7 +29,7 @@ func (g *Gateway) pieceBytes() int { return min(4*locate.BufferSize(0, g.MinRepl
 // locatedGet is the gateway's side of a GET that the primary has answered with locations.
 type locatedGet struct {
 	q         *request
-	body      io.Reader
+	body      io.ReadCloser
 	handle    atoll.UUID
 	off, size int64 // The client has got the content before off.
 	buffers   [][]byte
@@ -38,7 +39,7 @@ type locatedGet struct {
 func (q *request) relayLocated(resp *http.Response) error {
 	size, badSize := strconv.ParseInt(resp.Header.Get(headerLength), 10, 64)
 	g := &locatedGet{q: q, body: resp.Body, size: size}
-	first, err := locate.ReadPiece(resp.Body)
+	first, err := locate.ReadPiece(g)
 	if errors.Join(err, badSize, g.handle.UnmarshalText([]byte(resp.Header.Get(headerLocate)))) != nil {
 		return errNotFetched
 	}
@@ -51,6 +52,9 @@ func (q *request) relayLocated(resp *http.Response) error {
 			break
 		}
 		g.buffers = append(g.buffers, buf)
+		if q.Memory.Used() > q.Memory.Limit()/4 { // Other requests need their first buffer more.
+			break
+		}
 	}
 	more := int64(first.Size) < size
 	if more && q.visit.Replicas.Connect(q.ctx) != nil {
@@ -69,6 +73,12 @@ func (q *request) relayLocated(resp *http.Response) error {
 	}
 	g.drain()
 	return nil
+}
+
+// Read reads the primary's answer, and fails if that stalls.
+func (g *locatedGet) Read(p []byte) (int, error) {
+	defer time.AfterFunc(idle, func() { _ = g.body.Close() }).Stop()
+	return g.body.Read(p)
 }
 
 func (g *locatedGet) send(fetched []byte) error {
@@ -141,7 +151,7 @@ func (g *locatedGet) sendFromPrimary(size int64) error {
 	err := q.visit.Replicas.Forward(q.ctx, g.handle, g.off, int(size))
 	for end := g.off + size; err == nil && g.off < end; {
 		var n int
-		n, err = g.body.Read(buf[:min(int64(len(buf)), end-g.off)])
+		n, err = g.Read(buf[:min(int64(len(buf)), end-g.off)])
 		if err := q.write(buf[:n]); err != nil {
 			return err
 		}
@@ -159,7 +169,7 @@ func (g *locatedGet) sendFromPrimary(size int64) error {
 // drain reads the end of the primary's answer, so that the connection can be reused.
 func (g *locatedGet) drain() {
 	g.flush()
-	_, _ = g.body.Read(make([]byte, 1)) // The client needs nothing more.
+	_, _ = g.Read(make([]byte, 1)) // The client needs nothing more.
 }
 
 // flush keeps the client from waiting for the primary.
