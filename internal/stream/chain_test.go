@@ -376,6 +376,7 @@ func TestHealthyLinksKeepChains(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newLinkedCluster(t, 0)
 				c.editNode(4, func(rec *catalog.Node) { rec.State = catalog.NodeRemoved })
+				c.write(1, 1, 63) // A handshake through a full queue would miss the deadline for forwarding.
 				var other sync.WaitGroup
 				other.Go(func() { disturb(c) })
 				c.write(1, 1, batches...)
