@@ -10,15 +10,16 @@ import (
 	"path/filepath"
 	"strconv"
 	"time"
+
+	"github.com/atollstore/atoll/e2e/rig"
 )
 
-// cephConfig is a cluster on loopback without authentication or a client cache. Virtual
+// cephConfig is a cluster on loopback or in the rig, without authentication or a client cache. Virtual
 // disks call themselves rotational, so it asks for the settings that Ceph has for SSDs.
 const cephConfig = `[global]
 fsid = %[1]s
 mon_host = %[2]s
-public_addr = 127.0.0.1
-cluster_addr = 127.0.0.1
+%[6]s
 auth_cluster_required = none
 auth_service_required = none
 auth_client_required = none
@@ -55,6 +56,7 @@ type cephCluster struct {
 	dir      string
 	settings string // settings has more lines for the section [global].
 	pids     []int
+	hosts    []*rig.Server // If set, each has an OSD. The caller is within the first, which has the other daemons.
 }
 
 // cephDiskSize is the size of an OSD that holds the given number of bytes of images.
@@ -110,9 +112,13 @@ func (c *cephCluster) startDaemons(ctx context.Context, diskSize int64) error {
 	if err != nil {
 		return err
 	}
-	id, monitor, monitorMap := newUUID(), fmt.Sprintf("[v2:127.0.0.1:%d]", port), filepath.Join(c.dir, "monmap")
+	address, network := "127.0.0.1", "public_addr = 127.0.0.1\ncluster_addr = 127.0.0.1"
+	if c.hosts != nil {
+		address, network = c.hosts[0].Addr, "public_network = "+rig.Network
+	}
+	id, monitor, monitorMap := newUUID(), fmt.Sprintf("[v2:%s:%d]", address, port), filepath.Join(c.dir, "monmap")
 	err = errors.Join(os.MkdirAll(filepath.Join(c.dir, "mon.a"), 0o700),
-		os.WriteFile(c.config(), fmt.Appendf(nil, cephConfig, id, monitor, c.dir, diskSize, c.settings), 0o600))
+		os.WriteFile(c.config(), fmt.Appendf(nil, cephConfig, id, monitor, c.dir, diskSize, c.settings, network), 0o600))
 	if err != nil {
 		return err
 	}
@@ -123,25 +129,33 @@ func (c *cephCluster) startDaemons(ctx context.Context, diskSize int64) error {
 		return err
 	}
 	for i := range 3 {
-		if err := c.startOSD(ctx, strconv.Itoa(i), diskSize); err != nil {
+		if err := c.startOSD(ctx, i, diskSize); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *cephCluster) startOSD(ctx context.Context, number string, size int64) error {
+func (c *cephCluster) startOSD(ctx context.Context, index int, size int64) error {
+	number := strconv.Itoa(index)
 	id, dir := newUUID(), filepath.Join(c.dir, "osd."+number)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	if err := bareFile(filepath.Join(dir, "block"), size/piece*piece, "--zero_buffers", "--end_fsync=1").fill(ctx); err != nil {
+	block, onHost := filepath.Join(dir, "block"), func(start func() error) error { return start() }
+	if c.hosts != nil {
+		block, onHost = c.hosts[index].OnDisk("bluestore"), c.hosts[index].Within
+		if err := os.Symlink(block, filepath.Join(dir, "block")); err != nil {
+			return err
+		}
+	}
+	if err := bareFile(block, size/piece*piece, "--zero_buffers", "--end_fsync=1").fill(ctx); err != nil {
 		return err
 	}
 	if err := c.run(ctx, "ceph", "osd", "new", id, number); err != nil {
 		return err
 	}
-	return c.startDaemon(ctx, "ceph-osd", number, "--osd-uuid", id)
+	return onHost(func() error { return c.startDaemon(ctx, "ceph-osd", number, "--osd-uuid", id) })
 }
 
 // startDaemon formats a daemon's store and starts it.

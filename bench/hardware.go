@@ -13,8 +13,8 @@ import (
 	"github.com/atollstore/atoll/internal/retry"
 )
 
-// hardwareScenario measures three servers on links of 1 Gbit/s and modelled disks.
-func hardwareScenario(name string, model rig.Model) scenario {
+// rigScenario runs in a world of the rig.
+func rigScenario(name string, run func(*versionsBench, context.Context, *rig.World) error) scenario {
 	return scenario{name, func(b *versionsBench, ctx context.Context) error {
 		if _, inside := rig.Inside(); !inside {
 			return b.runInWorld(ctx, name)
@@ -23,6 +23,13 @@ func hardwareScenario(name string, model rig.Model) scenario {
 		if err != nil {
 			return err
 		}
+		return run(b, ctx, w)
+	}}
+}
+
+// hardwareScenario measures three servers on links of 1 Gbit/s and modelled disks.
+func hardwareScenario(name string, model rig.Model) scenario {
+	return rigScenario(name, func(b *versionsBench, ctx context.Context, w *rig.World) error {
 		for range b.rounds {
 			h := &hardware{versionsBench: b, Cluster: rig.Cluster{World: w, Mbits: 1000, Model: model, Args: []string{"--scrub-rate", "0"}}}
 			if err := h.round(ctx); err != nil {
@@ -30,7 +37,7 @@ func hardwareScenario(name string, model rig.Model) scenario {
 			}
 		}
 		return nil
-	}}
+	})
 }
 
 // runInWorld runs this program again in a world of the rig, where it measures and prints one scenario.

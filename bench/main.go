@@ -34,6 +34,7 @@ type options struct {
 	profiles     string
 	serverMemory string
 	rounds       int
+	mbits        int
 	second       time.Duration // of each measurement of speed
 	size         int64         // of a volume or large file on three servers
 	scale        int64         // other sizes are divided by it
@@ -65,6 +66,9 @@ func parts() []part {
 		{followScenario("fs", mountSteps), 5, time.Second, nil},
 		{hardwareScenario("hardware ssd", rig.SSD()), 3, 4 * time.Second, nil},
 		{hardwareScenario("hardware hdd", rig.HardDisk()), 3, 10 * time.Second, nil},
+		{rigScenario("links peers", (*versionsBench).linkPeers), 5, 3 * time.Second, nil},
+		{rigScenario("links six", (*versionsBench).sixServers), 5, 4 * time.Second, nil},
+		{rigScenario("links gateway", (*versionsBench).throughGateway), 1, 2 * time.Second, nil},
 		{scenario{"idle servers", (*versionsBench).idleServers}, 1, 5 * time.Minute, nil},
 	}
 	for _, s := range scenarios {
@@ -113,10 +117,11 @@ func main() {
 func parseFlags() (o options, list bool, err error) {
 	flag.BoolVar(&list, "list", false, "print the names that -only chooses from")
 	only := flag.String("only", "", "regular expression: scenarios and rows to run")
-	targets := flag.String("targets", "", "regular expression: targets of the scenarios on three servers: three, gateway,\none, floor, bare, qemu-nbd, ceph, redis; only if named: writeback;\nof s3 peers: atoll, minio, garage, radosgw; only if named: unsynced")
+	targets := flag.String("targets", "", "regular expression: targets of the scenarios on three servers: three, gateway,\none, floor, bare, qemu-nbd, ceph, redis; only if named: writeback;\nof s3 peers: atoll, minio, garage, radosgw; only if named: unsynced;\nof links peers: atoll, ceph, minio")
 	flag.IntVar(&o.rounds, "rounds", 0, "rounds; medians are reported (default 5 on three servers, otherwise 3)")
 	seconds := flag.Float64("seconds", 0, "seconds for each measurement (default 1 to 5, by scenario)")
 	size := flag.String("size", "1G", "size of a volume or large file on three servers")
+	flag.IntVar(&o.mbits, "mbits", 0, "Mbit/s of a link (default 1000 in links peers, 100 in the other links scenarios)")
 	flag.Int64Var(&o.scale, "scale", 1, "divide all other sizes and counts")
 	flag.StringVar(&o.serverMemory, "memory", "320M", "memory of a server in block, mount, filled and delay;\nlittle, so that reads reach the disk")
 	flag.StringVar(&o.dir, "dir", ".", "directory on the disk to measure; the data go into a new one in it")
@@ -127,8 +132,8 @@ func parseFlags() (o options, list bool, err error) {
 	if flag.NArg() > 0 {
 		return o, list, fmt.Errorf("unexpected argument %q; see -help", flag.Arg(0))
 	}
-	if o.rounds < 0 || o.scale < 1 || !(*seconds == 0 || *seconds >= 0.01 && *seconds <= 3600) {
-		return o, list, errors.New("-rounds and -scale are at least 1, and -seconds is 0.01 to 3600")
+	if min(o.rounds, o.mbits) < 0 || o.scale < 1 || !(*seconds == 0 || *seconds >= 0.01 && *seconds <= 3600) {
+		return o, list, errors.New("-rounds, -mbits and -scale are at least 1, and -seconds is 0.01 to 3600")
 	}
 	o.second = time.Duration(*seconds * float64(time.Second))
 	if o.size, err = atoll.ParseSize(*size); err != nil || o.size < 16*piece || o.size%piece != 0 {

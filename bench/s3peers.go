@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// These credentials are those of the peers, which listen on loopback only.
+// These credentials are those of the peers, which listen only on loopback or in the rig.
 const (
 	peerKey    = "GK0123456789abcdef01234567"
 	peerSecret = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
@@ -60,14 +60,7 @@ func (b *versionsBench) startMinIO(ctx context.Context, undo *cleanups, osync st
 	}
 	pids := make([]int, len(addrs))
 	for i, addr := range addrs {
-		cmd := peerCommand(ctx, dir, "minio", append([]string{"server", "--quiet", "--address", addr}, drives...)...)
-		cmd.Env = append(cmd.Env, "MINIO_ROOT_USER="+peerKey, "MINIO_ROOT_PASSWORD="+peerSecret,
-			"MINIO_UPDATE=off", "MINIO_CALLHOME_ENABLE=off", "MINIO_BROWSER=off",
-			"MINIO_STORAGE_CLASS_STANDARD=EC:3", "MINIO_FS_OSYNC="+osync,
-			"MINIO_CI_CD=on",            // This allows drives on the root file system.
-			"_MINIO_SERVER_LOCAL="+addr, // In a container, a server does not otherwise take a loopback address for its own.
-		)
-		if pids[i], err = undo.daemon(cmd); err != nil {
+		if pids[i], err = undo.daemon(minioServer(ctx, dir, addr, drives, osync)); err != nil {
 			return nil, err
 		}
 	}
@@ -86,6 +79,17 @@ func (b *versionsBench) startMinIO(ctx context.Context, undo *cleanups, osync st
 		})
 	}
 	return s, err
+}
+
+func minioServer(ctx context.Context, dir, addr string, drives []string, osync string) *exec.Cmd {
+	cmd := peerCommand(ctx, dir, "minio", append([]string{"server", "--quiet", "--address", addr}, drives...)...)
+	cmd.Env = append(cmd.Env, "MINIO_ROOT_USER="+peerKey, "MINIO_ROOT_PASSWORD="+peerSecret,
+		"MINIO_UPDATE=off", "MINIO_CALLHOME_ENABLE=off", "MINIO_BROWSER=off",
+		"MINIO_STORAGE_CLASS_STANDARD=EC:3", "MINIO_FS_OSYNC="+osync,
+		"MINIO_CI_CD=on",            // This allows drives on the root file system.
+		"_MINIO_SERVER_LOCAL="+addr, // In a container, a server does not otherwise take a loopback address for its own.
+	)
+	return cmd
 }
 
 // radosGWSettings make every pool wait for three replicas, and turn off the gateways' log of each request.

@@ -49,22 +49,33 @@ func (c *Cluster) add(ctx context.Context, roles string) error {
 	if err != nil {
 		return err
 	}
-	dir := filepath.Join(s.Dir, "disk")
-	disk, err := NewDisk(dir, c.Model, 32<<30)
+	disk, err := NewDisk(s.OnDisk(""), c.Model, 32<<30)
 	if err := errors.Join(err, s.Shape(c.Mbits)); err != nil {
 		return err
 	}
 	disk.SetFast(true)
-	s.Data = filepath.Join(dir, "data")
+	s.Data = s.OnDisk("data")
 	s.Args = append([]string{"--roles", roles}, c.Args...)
 	if strings.Contains(roles, "node") {
-		s.Args = append(s.Args, "--disk", filepath.Join(dir, "node"))
+		s.Args = append(s.Args, "--disk", s.OnDisk("node"))
 	}
 	c.Servers, c.Disks = append(c.Servers, s), append(c.Disks, disk)
 	if len(c.Servers) == 1 {
 		return s.Start(ctx)
 	}
 	return s.Join(ctx, c.Servers[0])
+}
+
+// OnDisk returns a path on the modelled disk of a cluster's server.
+func (s *Server) OnDisk(name string) string { return filepath.Join(s.Dir, "disk", name) }
+
+// Shape changes the speed of all links.
+func (c *Cluster) Shape(mbits int) (err error) {
+	c.Mbits = mbits
+	for _, s := range c.Servers {
+		err = errors.Join(err, s.Shape(mbits))
+	}
+	return err
 }
 
 // SetFast turns the delays of all disks off or on again.

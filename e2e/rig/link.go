@@ -8,6 +8,9 @@ import (
 	"strings"
 )
 
+// Network has the addresses of all hosts.
+const Network = "10.77.0.0/24"
+
 // Shape limits both directions of the host's link to mbits Mbit/s, with a switch's short queue.
 func (h *Host) Shape(mbits int) error {
 	qdisc := func(device string) []string {
@@ -17,7 +20,7 @@ func (h *Host) Shape(mbits int) error {
 		h.Run("", "tc", qdisc("eth0")...),
 		output(exec.Command("tc", qdisc(h.port)...)),
 		// Most distributions use CUBIC, whatever this machine's default is.
-		h.Run("", "ip", "route", "replace", "10.77.0.0/24", "dev", "eth0", "congctl", "cubic"),
+		h.Run("", "ip", "route", "replace", Network, "dev", "eth0", "congctl", "cubic"),
 	)
 }
 

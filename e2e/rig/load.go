@@ -36,7 +36,12 @@ func (s *Server) CreateVolumes(ctx context.Context, prefix string, n int, size i
 func (s *Server) Open(ctx context.Context, volume string) (*nbd.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTime)
 	defer cancel()
-	return nbd.Dial(ctx, "nbd+unix:///"+volume+"?socket="+filepath.Join(s.Data, "nbd.sock"), nbd.DialOptions{Cached: true})
+	return nbd.Dial(ctx, s.VolumeURI(volume), nbd.DialOptions{Cached: true})
+}
+
+// VolumeURI names a volume at the server's NBD socket.
+func (s *Server) VolumeURI(volume string) string {
+	return "nbd+unix:///" + volume + "?socket=" + filepath.Join(s.Data, "nbd.sock")
 }
 
 // Copy fills the volumes concurrently and as fast as it can, and flushes them.
