@@ -27,6 +27,7 @@ var layers = map[string]int{
 
 	"internal/textfile": 1,
 	"internal/holes":    1,
+	"internal/await":    1,
 
 	"internal/budget": 2,
 	"internal/crypt":  2,
