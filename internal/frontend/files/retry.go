@@ -14,42 +14,26 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
-// A request waits through a takeover. It is retried if it only reads, or if no primary can have
-// received it. A write whose outcome is unknown is never retried.
-
-const (
-	// takeoverWait is how long a request is retried, and takeoverRetry the pause between tries.
-	takeoverWait  = 30 * time.Second
-	takeoverRetry = 100 * time.Millisecond
-	// maxRetriedBody bounds the body of a read, such as PROPFIND, that is kept for a retry.
-	maxRetriedBody = 16 << 10
-)
+// maxRetriedBody bounds the body of a read, such as PROPFIND, that is kept for a retry.
+const maxRetriedBody = 16 << 10
 
 // serveAtPrimary has the primary of a file system answer a request. If it returns an error, nothing
 // was answered.
 func (d *fileGateway) serveAtPrimary(w http.ResponseWriter, r *http.Request, name string) error {
 	body, repeatable := repeatableBody(w, r)
-	for deadline := time.Now().Add(takeoverWait); ; {
+	return await.Primary(r.Context(), repeatable, func() (await.Outcome, error) {
 		try := r.WithContext(r.Context())
 		try.Body = body()
-		retry, err := d.tryAtPrimary(w, try, name, repeatable)
-		if err == nil || !retry || isMount(r) || time.Now().After(deadline) { // A mount retries by itself.
-			return err
-		}
-		select {
-		case <-time.After(takeoverRetry):
-		case <-r.Context().Done():
-			return err
-		case <-d.mounts.ctx.Done():
-			return err
-		}
-	}
+		outcome, err := d.tryAtPrimary(w, try, name, repeatable)
+		return outcome.If(err != nil && !isMount(r) && d.mounts.ctx.Err() == nil), err // A mount retries by itself.
+	})
 }
 
 // repeatableBody returns the source of each try's body, and whether the request may run twice.
@@ -59,7 +43,7 @@ func repeatableBody(w http.ResponseWriter, r *http.Request) (body func() io.Read
 		return func() io.ReadCloser { return r.Body }, reads && !isMount(r)
 	}
 	control := http.NewResponseController(w)
-	_ = control.SetReadDeadline(time.Now().Add(takeoverWait)) // The read reports a dead connection.
+	_ = control.SetReadDeadline(time.Now().Add(await.Timeout)) // The read reports a dead connection.
 	head, err := io.ReadAll(io.LimitReader(r.Body, maxRetriedBody))
 	if err == nil {
 		_ = control.SetReadDeadline(time.Time{})
@@ -70,22 +54,22 @@ func repeatableBody(w http.ResponseWriter, r *http.Request) (body func() io.Read
 	return func() io.ReadCloser { return io.NopCloser(bytes.NewReader(head)) }, true
 }
 
-// tryAtPrimary is one try of serveAtPrimary. With an error it reports whether another may follow.
-func (d *fileGateway) tryAtPrimary(w http.ResponseWriter, r *http.Request, name string, repeatable bool) (retry bool, err error) {
+// tryAtPrimary is one try of serveAtPrimary.
+func (d *fileGateway) tryAtPrimary(w http.ResponseWriter, r *http.Request, name string, repeatable bool) (await.Outcome, error) {
 	local, remote, err := d.open(r, name)
 	switch {
-	case err != nil:
-		return errors.Is(err, atoll.ErrFenced) || errors.Is(err, mediaset.ErrMoved) && hops(r) < maxHops, err
+	case err != nil: // A server that stops or has no quorum answers now, so that the client can use another.
+		moved := errors.Is(err, mediaset.ErrMoved) && hops(r) < maxHops
+		return await.NotSent.If(moved || errors.Is(err, atoll.ErrFenced)), err
 	case remote != nil:
-		connected, err := forward(w, r, remote)
-		return repeatable || !connected, err
+		return forward(w, r, remote)
 	case local == nil:
 		d.serveHere(w, r)
-		return false, nil
+		return await.Done, nil
 	case isMount(r): // A mount takes its own reference. A second one would keep the file system from following.
 		local.Leave()
 		d.serveHere(w, r)
-		return false, nil
+		return await.Done, nil
 	}
 	defer local.Leave()
 	local.Open.CountRequest(mediaset.Origin(r.TLS), 0)
@@ -93,20 +77,23 @@ func (d *fileGateway) tryAtPrimary(w http.ResponseWriter, r *http.Request, name 
 	r = r.WithContext(context.WithValue(r.Context(), heldKey{}, held{name, files, local.Rec.ID, actionOf(r), settings.HasBucketPages(local.Rec)}))
 	if !repeatable {
 		d.serveHere(w, r)
-		return false, nil
+		return await.Done, nil
 	}
-	return true, serveUnlessReplaced(w, r, d.serveHere, func() bool { return !files.Serves() && files.Ended() })
+	return await.Unknown, serveUnlessReplaced(w, r, d.serveHere, func() bool { return !files.Serves() && files.Ended() })
 }
 
 // forward proxies a request. Unless it has connected, it has neither sent the request nor read its body.
-func forward(w http.ResponseWriter, r *http.Request, primary *route.Remote) (connected bool, err error) {
+func forward(w http.ResponseWriter, r *http.Request, primary *route.Remote) (_ await.Outcome, err error) {
 	var gotConn atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { gotConn.Store(true) }}
 	out := r.WithContext(httptrace.WithClientTrace(r.Context(), trace))
 	out.Header, out.Body = r.Header.Clone(), io.NopCloser(r.Body)
 	out.Header.Set(headerHops, strconv.Itoa(hops(r)+1))
 	primary.Proxy(w, out, func(failure error) { err = failure })
-	return gotConn.Load(), err
+	if gotConn.Load() {
+		return await.Unknown, err
+	}
+	return await.NotSent, err
 }
 
 // serveUnlessReplaced calls serve. If that fails and this server is no longer the primary, it

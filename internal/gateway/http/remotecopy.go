@@ -9,20 +9,13 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/medium/fs"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 // A COPY or MOVE between two file systems runs at the destination's primary. If the source has
 // another primary, that server streams it (treestream.go), and neither file system changes servers.
-
-const (
-	// sourceWait is how long a copy waits for a takeover of its source.
-	sourceWait = 30 * time.Second
-	// sourceRetry is the pause between two tries to reach the source.
-	sourceRetry = 100 * time.Millisecond
-)
 
 // crosses reports whether the request copies or moves to another file system.
 func (q *request) crosses() bool {
@@ -32,13 +25,11 @@ func (q *request) crosses() bool {
 
 // serveAcross answers a request that crosses file systems.
 func (q *request) serveAcross() error {
-	release, err := q.openSource()
-	for deadline := time.Now().Add(sourceWait); errors.Is(err, atoll.ErrUnreachable) && time.Now().Before(deadline); {
-		if retry.Sleep(q.ctx, sourceRetry) != nil {
-			break
-		}
+	var release func()
+	err := await.Primary(q.ctx, true, func() (_ await.Outcome, err error) {
 		release, err = q.openSource()
-	}
+		return await.Unknown.If(errors.Is(err, atoll.ErrUnreachable)), err
+	})
 	if err != nil {
 		return err
 	}

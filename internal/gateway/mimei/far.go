@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/medium/fs"
-	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/value"
 	"github.com/atollstore/atoll/mimei"
 )
@@ -37,13 +37,6 @@ func (e *Elsewhere) Error() string {
 // Unwrap returns the kind of the error.
 func (e *Elsewhere) Unwrap() error { return atoll.ErrFenced }
 
-const (
-	// farPause is between tries to find the server that has a medium open.
-	farPause = 200 * time.Millisecond
-	// farSearch is how long it is looked for.
-	farSearch = 20 * time.Second
-)
-
 // visit opens a medium wherever it is.
 func (s *Service) visit(ctx context.Context, kind Kind, name string, number uint64) (v *Visit, err error) {
 	err = atPrimary(ctx, func() (err error) {
@@ -57,26 +50,19 @@ func (s *Service) visit(ctx context.Context, kind Kind, name string, number uint
 }
 
 // atPrimary calls local, and remote if that fails with *Elsewhere. It retries both while the
-// medium's primary changes.
+// medium's primary changes, so they must be idempotent.
 func atPrimary(ctx context.Context, local func() error, remote func(*Elsewhere) error) error {
-	last := time.Now().Add(farSearch)
-	for {
-		err := local()
+	return await.Primary(ctx, true, func() (await.Outcome, error) {
 		var there *Elsewhere
-		if !errors.As(err, &there) {
-			return err
+		if err := local(); !errors.As(err, &there) {
+			return await.Done, err
 		}
-		err = remote(there)
-		if err == nil || !errors.Is(err, atoll.ErrFenced) && !errors.Is(err, atoll.ErrUnreachable) && !errors.Is(err, atoll.ErrClosed) {
-			return err
+		err := remote(there)
+		if !await.PrimaryLost(err) {
+			return await.Done, err
 		}
-		if time.Now().After(last) {
-			return fmt.Errorf("find the server that has the medium open: %v: %w", err, atoll.ErrUnavailable)
-		}
-		if retry.Sleep(ctx, farPause) != nil { // it may be moving
-			return fmt.Errorf("find the server that has the medium open: %v: %w", err, atoll.ErrTimeout)
-		}
-	}
+		return await.Unknown, fmt.Errorf("find the server that has the medium open: %v: %w", err, atoll.ErrUnavailable)
+	})
 }
 
 // question is what one server asks another: first to visit a medium, then for operations

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/locate"
 	"github.com/atollstore/atoll/internal/medium/fs"
@@ -16,9 +17,6 @@ import (
 )
 
 const (
-	// takeoverWait is how long a request is retried, and takeoverRetry the pause between tries.
-	takeoverWait  = 30 * time.Second
-	takeoverRetry = 100 * time.Millisecond
 	// idle is how long a client may take to send or take the next bytes.
 	idle = time.Minute
 	// refusalPause is how long a sender has to notice that its upload was refused.
@@ -155,24 +153,23 @@ func (q *request) serve() {
 
 // tryThroughTakeover runs the operation, again if the primary has changed and that is safe.
 func (q *request) tryThroughTakeover() error {
-	for pause := time.Duration(0); ; pause = takeoverRetry {
+	return await.Primary(q.ctx, false, func() (await.Outcome, error) {
 		err := q.try()
-		if !q.body.rewind() || q.committed || q.status != 0 || !transient(err) {
-			return err
+		switch {
+		case !q.body.rewind() || q.status != 0 || !transient(err):
+			return await.Done, err
+		case q.committed:
+			return await.Unknown, err
+		case q.peer:
+			return await.Done, errMisdirected
 		}
-		if q.peer {
-			return errMisdirected
-		}
-		if time.Since(q.begun) > takeoverWait || retry.Sleep(q.ctx, pause) != nil {
-			return err
-		}
-	}
+		return await.NotSent, err
+	})
 }
 
 // transient reports whether an error may be over once a bucket has a new primary.
 func transient(err error) bool {
-	return errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrUnreachable) ||
-		errors.Is(err, atoll.ErrFenced) || errors.Is(err, atoll.ErrClosed)
+	return await.PrimaryLost(err) || errors.Is(err, atoll.ErrUnavailable)
 }
 
 // try authorizes the request and runs its operation once.
