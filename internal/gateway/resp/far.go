@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/mux"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 // A database that another server has open is used there: commands that need it go to
@@ -47,8 +47,7 @@ func (e *Elsewhere) Error() string {
 func (e *Elsewhere) Unwrap() error { return atoll.ErrFenced }
 
 const (
-	// farPause is between the first tries to find the server that has a database open,
-	// and farPauseMax between later ones.
+	// farPause and farPauseMax are the pauses before a link or key tracking connects again.
 	farPause    = 20 * time.Millisecond
 	farPauseMax = 200 * time.Millisecond
 	// keptRequestBytes is the largest buffer that a session keeps between requests, without a
@@ -121,22 +120,42 @@ type far struct {
 // openAnywhere opens a database here or begins a session where it is open. While it moves
 // it is looked for until there is no hope. The session ends with life.
 func (s *Server) openAnywhere(life context.Context, g guest, create bool) (o opened, f *far, err error) {
-	ctx, cancel := context.WithTimeout(life, syncLimit)
+	ctx, cancel := context.WithTimeout(life, await.Timeout)
 	defer cancel()
-	for backoff := retry.NewBackoff(farPause, farPauseMax); ; {
+	err = await.Primary(ctx, true, func() (_ await.Outcome, err error) {
 		o, err = s.open(g.User, g.DB, create)
 		var there *Elsewhere
 		if !errors.As(err, &there) {
-			return o, nil, err
+			return await.Done, err
 		}
-		if f, err = s.beginSession(ctx, there, g); err == nil {
-			context.AfterFunc(life, func() { _ = f.nc.Close() })
-			return o, f, nil
+		session, err := s.beginSession(ctx, there, g)
+		if err != nil {
+			return await.NotSent, fmt.Errorf("%v: %w", err, atoll.ErrUnavailable)
 		}
-		if backoff.Wait(ctx) != nil {
-			return o, nil, fmt.Errorf("%v: %w", err, atoll.ErrUnavailable)
-		}
+		f = session
+		context.AfterFunc(life, func() { _ = session.nc.Close() })
+		return await.Done, nil
+	})
+	return o, f, err
+}
+
+// runOnce sends one command in a session of its own. ctx bounds the connecting, and the session ends with life.
+func (e *Elsewhere) runOnce(ctx, life context.Context, g guest, command [][]byte) ([]byte, await.Outcome, error) {
+	f, err := e.begin(ctx, g)
+	if err != nil {
+		return nil, await.NotSent, err
 	}
+	defer f.nc.Close()
+	defer context.AfterFunc(life, func() { _ = f.nc.Close() })()
+	f.add(command)
+	reply, answered, _, err := f.ask()
+	switch {
+	case err != nil:
+		return nil, await.Unknown, err
+	case answered == 0:
+		return nil, await.NotSent, fmt.Errorf("the primary has changed: %w", atoll.ErrFenced)
+	}
+	return reply, await.Done, nil
 }
 
 // connect returns a connection on which the other server serves g.
@@ -528,17 +547,7 @@ func appendReply(out []byte, r *bufio.Reader) ([]byte, error) {
 
 // flush clears a database at the server that has it open.
 func (e *Elsewhere) flush(ctx context.Context, g guest) error {
-	f, err := e.begin(ctx, g)
-	if err != nil {
-		return err
-	}
-	defer f.nc.Close()
-	defer context.AfterFunc(ctx, func() { _ = f.nc.Close() })()
-	f.add([][]byte{[]byte("FLUSHDB")})
-	out, done, _, err := f.ask()
-	if err == nil && done == 0 {
-		return fmt.Errorf("clear a database: %w", atoll.ErrFenced)
-	}
+	out, _, err := e.runOnce(ctx, ctx, g, words("FLUSHDB"))
 	if err == nil && out[0] == '-' {
 		err = fmt.Errorf("%s: %w", bytes.TrimSpace(out[1:]), atoll.ErrUnavailable)
 	}

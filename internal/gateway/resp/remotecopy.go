@@ -8,8 +8,8 @@ import (
 	"strconv"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 // COPY and MOVE run at the source's primary. If the destination has another, they send it a RESTORE.
@@ -34,18 +34,16 @@ func (r refusedCopy) Error() string { return string(r) }
 // storeCopy durably stores a key at the destination's primary. It reports false if the key exists
 // there and must not be replaced.
 func (s *Server) storeCopy(ctx context.Context, k *keyCopy) (stored bool, err error) {
-	for backoff := retry.NewBackoff(farPause, farPauseMax); ; {
+	err = await.Primary(ctx, false, func() (outcome await.Outcome, err error) {
+		stored, err = s.storeLocally(ctx, k)
 		var primary *Elsewhere
-		if stored, err = s.storeLocally(ctx, k); !errors.As(err, &primary) {
-			return stored, err
+		if !errors.As(err, &primary) {
+			return await.Done, err
 		}
-		if stored, err = primary.restore(ctx, k); !errors.Is(err, atoll.ErrFenced) {
-			return stored, err
-		}
-		if backoff.Wait(ctx) != nil {
-			return false, fmt.Errorf("%v: %w", err, atoll.ErrUnavailable)
-		}
-	}
+		stored, outcome, err = primary.restore(ctx, k)
+		return outcome, err
+	})
+	return stored, err
 }
 
 func (s *Server) storeLocally(ctx context.Context, k *keyCopy) (stored bool, err error) {
@@ -65,29 +63,22 @@ func (s *Server) storeLocally(ctx context.Context, k *keyCopy) (stored bool, err
 	return stored, err
 }
 
-// restore stores a key at a remote primary. It returns ErrFenced only if that server has run nothing.
-func (e *Elsewhere) restore(ctx context.Context, k *keyCopy) (stored bool, err error) {
-	f, err := e.begin(ctx, guest{User: k.user, DB: k.destination, Proto: 2})
-	if err != nil {
-		return false, fmt.Errorf("reach the primary of %s: %v: %w", k.destination, err, atoll.ErrFenced)
-	}
-	defer f.nc.Close()
-	defer context.AfterFunc(ctx, func() { _ = f.nc.Close() })()
+// restore stores a key at a remote primary.
+func (e *Elsewhere) restore(ctx context.Context, k *keyCopy) (stored bool, _ await.Outcome, _ error) {
 	command := [][]byte{[]byte("RESTORE"), k.key, strconv.AppendInt(nil, k.expire, 10), k.payload, []byte("ABSTTL")}
 	if k.replace {
 		command = append(command, []byte("REPLACE"))
 	}
-	f.add(command)
-	reply, answered, _, err := f.ask()
+	reply, outcome, err := e.runOnce(ctx, ctx, guest{User: k.user, DB: k.destination, Proto: 2}, command)
 	switch {
-	case err != nil:
-		return false, fmt.Errorf("the key stays here, but may also have been copied to %s: %v", k.destination, err)
-	case answered == 0:
-		return false, fmt.Errorf("the primary of %s has changed: %w", k.destination, atoll.ErrFenced)
+	case outcome == await.Unknown:
+		return false, outcome, fmt.Errorf("the key stays here, but may also have been copied to %s: %v", k.destination, err)
+	case outcome == await.NotSent:
+		return false, outcome, fmt.Errorf("reach the primary of %s: %v: %w", k.destination, err, atoll.ErrUnavailable)
 	case bytes.HasPrefix(reply, []byte("-BUSYKEY")):
-		return false, nil
+		return false, outcome, nil
 	case reply[0] == '-':
-		return false, refusedCopy(bytes.TrimSpace(reply[1:]))
+		return false, outcome, refusedCopy(bytes.TrimSpace(reply[1:]))
 	}
-	return true, nil
+	return true, outcome, nil
 }

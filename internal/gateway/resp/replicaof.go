@@ -118,17 +118,7 @@ func (c *conn) atPrimary(a [][]byte, create bool, work func(o opened, f *followe
 func (e *Elsewhere) run(ctx context.Context, g guest, a [][]byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
-	f, err := e.begin(ctx, g)
-	if err != nil {
-		return nil, err
-	}
-	defer f.nc.Close()
-	defer context.AfterFunc(ctx, func() { _ = f.nc.Close() })()
-	f.add(a)
-	reply, done, _, err := f.ask()
-	if err == nil && done == 0 {
-		err = atoll.ErrFenced
-	}
+	reply, _, err := e.runOnce(ctx, ctx, g, a)
 	return reply, err
 }
 

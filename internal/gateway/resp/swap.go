@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/retry"
 )
@@ -121,44 +123,29 @@ func (s *Server) swap(r *swapRequest) (reply string, err error) {
 		return "", err
 	}
 	defer s.swaps.remove(r)
-	ctx, cancel := context.WithTimeout(r.wanted, syncLimit)
+	ctx, cancel := context.WithTimeout(r.wanted, await.Timeout)
 	defer cancel()
 	defer context.AfterFunc(s.life, cancel)()
 	if retry.Sleep(ctx, wait) != nil {
 		return "", ctx.Err()
 	}
-	for backoff := retry.NewBackoff(farPause, farPauseMax); ; {
-		err = s.o.Swap(ctx, r.user, "db"+r.low, "db"+r.high)
+	err = await.Primary(ctx, false, func() (_ await.Outcome, err error) {
+		reply, err = "+OK", s.o.Swap(ctx, r.user, "db"+r.low, "db"+r.high)
 		var there *Elsewhere
 		if r.relayed || !errors.As(err, &there) {
-			return "+OK", err
+			return await.Done, err
 		}
-		var f *far
-		if f, err = there.begin(ctx, guest{User: r.user, DB: "db" + r.low, Proto: 2}); err == nil {
-			if reply, err = f.swap(r.wanted, r.low, r.high); !errors.Is(err, atoll.ErrFenced) {
-				return reply, err
-			}
+		life, cancel := context.WithTimeout(r.wanted, forwardedSwapLimit) // The session's end calls the swap off.
+		defer cancel()
+		out, outcome, err := there.runOnce(ctx, life, guest{User: r.user, DB: "db" + r.low, Proto: 2}, words("SWAPDB", r.low, r.high))
+		switch outcome {
+		case await.NotSent:
+			return outcome, fmt.Errorf("%v: %w", err, atoll.ErrUnavailable)
+		case await.Unknown:
+			return outcome, fmt.Errorf("%w: no answer from the primary: %v", ErrUnknownOutcome, err)
 		}
-		if backoff.Wait(ctx) != nil {
-			return "", fmt.Errorf("%v: %w", err, atoll.ErrUnavailable)
-		}
-	}
-}
-
-// swap sends SWAPDB and ends the session, which calls the swap off if ctx has ended. It returns ErrFenced if the other
-// server is not the primary.
-func (f *far) swap(ctx context.Context, low, high string) (reply string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, forwardedSwapLimit)
-	defer cancel()
-	defer f.nc.Close()
-	defer context.AfterFunc(ctx, func() { _ = f.nc.Close() })()
-	f.add(words("SWAPDB", low, high))
-	out, done, _, err := f.ask()
-	switch {
-	case err != nil:
-		return "", fmt.Errorf("%w: no answer from the primary: %v", ErrUnknownOutcome, err)
-	case done == 0:
-		return "", fmt.Errorf("the primary has changed: %w", atoll.ErrFenced)
-	}
-	return string(out[:len(out)-len("\r\n")]), nil
+		reply = string(bytes.TrimSpace(out))
+		return outcome, nil
+	})
+	return reply, err
 }
