@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
@@ -37,22 +38,22 @@ func (rt *Router) OwnerOf(ctx context.Context, id atoll.MediumID) (*Remote, erro
 
 // WithPrimary runs call with the result of Owner. A server refuses a call that arrives during a handover
 // as busy, so WithPrimary repeats such a call if the primary has changed.
-func WithPrimary[R any](ctx context.Context, rt *Router, id atoll.MediumID, call func(*Remote) (*R, error)) (*R, error) {
+func WithPrimary[R any](ctx context.Context, rt *Router, id atoll.MediumID, call func(*Remote) (*R, error)) (out *R, err error) {
 	primary, err := rt.Owner(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	for races := 0; ; races++ {
-		out, err := call(primary)
-		if !errors.Is(err, atoll.ErrBusy) || races == maxRaces {
-			return out, err
+	err = await.Primary(ctx, false, func() (_ await.Outcome, err error) {
+		out, err = call(primary)
+		if !errors.Is(err, atoll.ErrBusy) {
+			return await.Done, err
 		}
 		next, lookupErr := rt.Owner(ctx, id)
-		if lookupErr != nil || sameServer(primary, next) {
-			return out, err
-		}
+		moved := lookupErr == nil && !sameServer(primary, next)
 		primary = next
-	}
+		return await.NotSent.If(moved), err
+	})
+	return out, err
 }
 
 // sameServer compares two results of Owner.
@@ -96,23 +97,18 @@ func PassTo[R, Q any](ctx context.Context, rt *Router, n *Remote, rec catalog.Me
 	return nil, true, rt.volumes.ExplainBusy(ctx, rec, err)
 }
 
+// A call waits for an unreachable primary only until a dead one's lease would have ended. One that
+// outlasts this is alive, and the caller needs the error to try another server.
+const leaseEndTimeout, leaseEndPoll = atoll.LeaseTTL + time.Second, 10 * time.Millisecond
+
 // died waits for the lease of an unreachable process to end, and reports whether it has ended.
 func (rt *Router) died(ctx context.Context, id atoll.UUID) bool {
-	limit := time.NewTimer(atoll.LeaseTTL + time.Second)
-	defer limit.Stop()
-	for {
-		changed := rt.cat.Changed()
-		if _, alive := rt.cat.State().Processes[id]; !alive {
-			return true
+	return await.PrimaryWithin(ctx, leaseEndTimeout, leaseEndPoll, false, func() (await.Outcome, error) {
+		if _, alive := rt.cat.State().Processes[id]; alive {
+			return await.NotSent, atoll.ErrUnreachable
 		}
-		select {
-		case <-changed:
-		case <-limit.C:
-			return false
-		case <-ctx.Done():
-			return false
-		}
-	}
+		return await.Done, nil
+	}) == nil
 }
 
 // Others calls do with a client for each other server that is alive, concurrently, and joins their errors.

@@ -22,7 +22,7 @@ import (
 // become its primary.
 const openTry = time.Second
 
-// maxRaces is how often an open or a call is retried because the medium has moved away meanwhile.
+// maxRaces is how often an open is retried because the medium has moved away meanwhile.
 const maxRaces = 4
 
 // Request says who wants to do what with which medium.
