@@ -11,16 +11,17 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
 const (
 	// pausedState begins the state of a mount whose programs wait.
 	pausedState = "paused"
-	// firstResumeRetry is the time before the second try to resume. It doubles up to lastResumeRetry.
-	firstResumeRetry = 20 * time.Millisecond
-	lastResumeRetry  = 500 * time.Millisecond
+	// A mount waits through a whole outage, since giving up breaks its open files. Paused.Resumable ends the wait sooner.
+	resumeTimeout  = fs.MaxOutage + fs.MaxPause
+	maxResumePause = 500 * time.Millisecond
 )
 
 func (m *fileMount) isPaused() bool {
@@ -111,22 +112,25 @@ func (f *Mounts) resume(m *fileMount, paused *fuse.Paused) (now *mounted, over b
 	ctx, cancel := f.untilEnd(m)
 	defer cancel()
 	err := fuse.ErrNotResumable
-	for backoff := retry.NewBackoff(firstResumeRetry, lastResumeRetry); paused.Resumable(); {
-		if now, err = f.attach(ctx, m, paused); err == nil {
-			f.log.Info("mount resumed", "medium", m.Name, "dir", m.Dir, "crashed", paused.Crashed())
-			return now, false
+	stillWaiting := await.PrimaryWithin(ctx, resumeTimeout, maxResumePause, true, func() (await.Outcome, error) {
+		if !paused.Resumable() {
+			return await.Done, nil
 		}
-		if errors.Is(err, fuse.ErrNotResumable) || errors.Is(err, atoll.ErrNotExist) {
-			break
+		now, err = f.attach(ctx, m, paused)
+		if err == nil || errors.Is(err, fuse.ErrNotResumable) || errors.Is(err, atoll.ErrNotExist) {
+			return await.Done, nil
 		}
 		paused.OutwaitOutage(err)
 		m.set(nil, pausedState+": "+err.Error())
-		select {
-		case <-m.end:
-			f.leave(m, paused)
-			return nil, true
-		case <-time.After(backoff.Next()):
-		}
+		return await.Unknown, err
+	}) != nil
+	switch {
+	case err == nil:
+		f.log.Info("mount resumed", "medium", m.Name, "dir", m.Dir, "crashed", paused.Crashed())
+		return now, false
+	case stillWaiting && ctx.Err() != nil:
+		f.leave(m, paused)
+		return nil, true
 	}
 	paused.Cut()
 	if paused.Unmounted() && !paused.Inherited() { // The user has unmounted it.
