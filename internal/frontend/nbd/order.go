@@ -13,10 +13,10 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/settings"
 )
@@ -118,16 +118,12 @@ func (f *FailoverDevice) awaitOtherGateways(ctx context.Context) error {
 	})
 }
 
-// retryTransient repeats try, until ctx ends, while it fails for a reason that a failover may remove.
+// retryTransient repeats an idempotent try while it fails for a reason that a failover may remove.
 func retryTransient(ctx context.Context, try func() error) error {
-	for backoff := retry.NewBackoff(10*time.Millisecond, 200*time.Millisecond); ; {
+	return await.Primary(ctx, true, func() (await.Outcome, error) {
 		err := try()
-		transient := isTransient(err) || slices.ContainsFunc([]error{atoll.ErrUnreachable, atoll.ErrFenced, atoll.ErrClosed, atoll.ErrBusy},
-			func(kind error) bool { return errors.Is(err, kind) })
-		if !transient || backoff.Wait(ctx) != nil {
-			return err
-		}
-	}
+		return await.Unknown.If(await.PrimaryLost(err) || isTransient(err) || errors.Is(err, atoll.ErrBusy)), err
+	})
 }
 
 // stateOf asks a gateway to settle, directly or through the primary. It returns ErrBusy if the new
