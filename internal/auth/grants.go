@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // reviewEvery is how often a server compares its grants with the users' records.
@@ -93,15 +94,8 @@ func (l *Service) callerOf(u catalog.User) api.Caller {
 // ReviewGrants ends the access of users who were removed or demoted, have a new password or have lost a grant, until
 // ctx ends. It ends none while the catalog does not answer.
 func (l *Service) ReviewGrants(ctx context.Context) {
-	tick := time.NewTicker(reviewEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			l.lifetimes.review(ctx, l.users)
-		}
+	for range retry.Every(ctx, reviewEvery) {
+		l.lifetimes.review(ctx, l.users)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/transfer"
 )
 
@@ -156,8 +157,6 @@ const (
 
 // WaitTask waits until a task ends and tells add of what it has done.
 func WaitTask(ctx context.Context, c *api.Client, t *atollv1.Task, add func(int64)) (*atollv1.Task, error) {
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
 	told := int64(0)
 	for {
 		add(t.Done - told)
@@ -171,10 +170,8 @@ func WaitTask(ctx context.Context, c *api.Client, t *atollv1.Task, add func(int6
 		default:
 			return t, nil
 		}
-		select {
-		case <-ctx.Done():
-			return t, ctx.Err()
-		case <-tick.C:
+		if err := retry.Sleep(ctx, 100*time.Millisecond); err != nil {
+			return t, err
 		}
 		r, err := c.Tasks.GetTask(ctx, &atollv1.GetTaskRequest{Id: t.Id})
 		if err != nil {

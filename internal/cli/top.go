@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // topCommand is "atoll top".
@@ -94,14 +95,9 @@ func (a *App) watch(ctx context.Context, c *api.Client, every time.Duration, rou
 	if err != nil {
 		return err
 	}
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	for n := 1; ; n++ {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil // the user ended it
-		}
+	n := 0
+	for range retry.Every(ctx, every) {
+		n++
 		now, err := look()
 		if ctx.Err() != nil {
 			return nil
@@ -114,6 +110,7 @@ func (a *App) watch(ctx context.Context, c *api.Client, every time.Duration, rou
 		}
 		before = now
 	}
+	return nil // The user ended it.
 }
 
 // rates reckons what was done between two looks. A volume that was opened in

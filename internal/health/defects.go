@@ -230,16 +230,12 @@ func (t *defectMaintainer) maintain(ctx context.Context, key catalog.DefectKey, 
 		return err // The medium's primary handles the defect.
 	}
 	return s.volumes.Borrow(ctx, rec, defectTimeout, func(ctx context.Context, o *mediaset.Handle) error {
-		tick := time.NewTicker(250 * time.Millisecond)
-		defer tick.Stop()
 		for {
 			if incomplete, _, err := s.keepReplicas(ctx, o); err != nil || !incomplete || key.Code != catalog.DefectIncomplete {
 				return err
 			}
-			select {
-			case <-ctx.Done():
-				return ctx.Err()
-			case <-tick.C:
+			if err := retry.Sleep(ctx, 250*time.Millisecond); err != nil {
+				return err
 			}
 		}
 	})

@@ -23,6 +23,7 @@ import (
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/stream"
 )
@@ -108,15 +109,8 @@ func (s *Monitor) Start(ctx context.Context) (stop func() error) {
 	var wg sync.WaitGroup
 	every := func(d time.Duration, step func(context.Context)) {
 		wg.Go(func() {
-			tick := time.NewTicker(d)
-			defer tick.Stop()
-			for {
-				select {
-				case <-ctx.Done():
-					return
-				case <-tick.C:
-					step(ctx)
-				}
+			for range retry.Every(ctx, d) {
+				step(ctx)
 			}
 		})
 	}
@@ -265,13 +259,9 @@ func (s *Monitor) WithSession(ctx context.Context, fn func(context.Context) erro
 
 // pollSession waits until the session's validity equals valid. It returns false if ctx ends first.
 func (s *Monitor) pollSession(ctx context.Context, valid bool) bool {
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
 	for s.session().Valid() != valid {
-		select {
-		case <-ctx.Done():
+		if retry.Sleep(ctx, 50*time.Millisecond) != nil {
 			return false
-		case <-tick.C:
 		}
 	}
 	return true

@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/textfile"
 )
 
@@ -80,15 +81,8 @@ func every(interval time.Duration, fn func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		t := time.NewTicker(interval)
-		defer t.Stop()
-		for {
-			select {
-			case <-t.C:
-				fn(ctx)
-			case <-ctx.Done():
-				return
-			}
+		for range retry.Every(ctx, interval) {
+			fn(ctx)
 		}
 	})
 	return func() {

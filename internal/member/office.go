@@ -357,17 +357,13 @@ func (s *Membership) takeOffice(ctx context.Context, ca *pki.CA) error {
 // awaitVote waits until the others have made a full member of the one at peer,
 // which they do when it has caught up: it answers nobody before.
 func (s *Membership) awaitVote(ctx context.Context, peer string) error {
-	t := time.NewTicker(200 * time.Millisecond)
-	defer t.Stop()
 	for {
 		members, err := s.office.listMembers(ctx)
 		if err == nil && slices.ContainsFunc(members, func(m kv.Member) bool { return !m.Learner && slices.Contains(m.Peers, peer) }) {
 			return nil
 		}
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return fmt.Errorf("wait until it has caught up with the others: %w: %w", ctx.Err(), atoll.ErrTimeout)
+		if err := retry.Sleep(ctx, 200*time.Millisecond); err != nil {
+			return fmt.Errorf("wait until it has caught up with the others: %w: %w", err, atoll.ErrTimeout)
 		}
 	}
 }

@@ -543,13 +543,9 @@ func (s *Server) startController(_, bg context.Context) error {
 
 // nextSession waits until another session has taken the place of old.
 func (s *Server) nextSession(ctx context.Context, old *catalog.Session) {
-	t := time.NewTicker(100 * time.Millisecond)
-	defer t.Stop()
 	for s.session() == old {
-		select {
-		case <-ctx.Done():
+		if retry.Sleep(ctx, 100*time.Millisecond) != nil {
 			return
-		case <-t.C:
 		}
 	}
 }
