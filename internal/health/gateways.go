@@ -7,18 +7,18 @@ import (
 )
 
 // checkGateways has the leader look for gateways that are gone without a clean stop.
-func (s *Monitor) checkGateways(ctx context.Context) {
+func (s *Monitor) checkGateways(ctx context.Context) error {
 	var found []catalog.Problem
 	if s.leads() {
 		ctx, cancel := context.WithTimeout(ctx, controllersEvery)
 		defer cancel()
 		var err error
 		if found, err = s.membership.MissingGateways(ctx); err != nil {
-			s.log.Debug("gateways not checked; the last finding stands", "err", err)
-			return
+			return err // The last finding stands.
 		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.gateways = found
+	return nil
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/stream"
@@ -39,6 +40,8 @@ const (
 	controllersEvery = 3 * time.Second
 	// quorumWait is how long a caller waits for a lapsed session to be renewed.
 	quorumWait = time.Second
+
+	codeJobFailing = "job-failing"
 )
 
 // Options are what a monitor needs.
@@ -49,6 +52,7 @@ type Options struct {
 	Disks      *disks.Set
 	Media      *mediaset.Set
 	Router     *route.Router
+	Jobs       *periodic.Runner
 	Net        host.Net // Net reaches the webhook.
 	// Session returns the server's present session, Leads whether it is the elected controller.
 	Session func() *catalog.Session
@@ -105,29 +109,27 @@ type Monitor struct {
 // Start starts the health checks, and the repairs of media that follow from them.
 func (s *Monitor) Start(ctx context.Context) (stop func() error) {
 	s.opts.Registry.MustRegister(healthCollector{s}, newCopyCollector(s))
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	every := func(d time.Duration, step func(context.Context)) {
-		wg.Go(func() {
+	every := func(d time.Duration, step func(context.Context)) func(context.Context) {
+		return func(ctx context.Context) {
 			for range retry.Every(ctx, d) {
 				step(ctx)
 			}
-		})
+		}
 	}
-	every(monitorEvery, (&publisher{s: s}).step)
-	every(monitorEvery, s.checkOpenMedia)
-	every(monitorEvery, s.KeepAllReplicas)
-	every(controllersEvery, s.checkControllers)
-	every(monitorEvery, s.checkGateways)
-	wg.Go(func() { s.membership.KeepGatewayRecord(ctx) })
-	every(monitorEvery, NewReplicaAudit(s).step)
-	every(monitorEvery, (&defectMaintainer{s: s}).step)
-	every(monitorEvery, (&notifier{s: s}).step)
-	return func() error {
-		cancel()
-		wg.Wait()
-		return nil
+	job := func(name string, run func(context.Context) error) func(context.Context) {
+		return func(ctx context.Context) { s.opts.Jobs.Every(ctx, monitorEvery, periodic.Job{Name: name, Run: run}) }
 	}
+	return periodic.Start(ctx,
+		every(monitorEvery, (&publisher{s: s}).step),
+		every(monitorEvery, s.checkOpenMedia),
+		every(monitorEvery, s.KeepAllReplicas),
+		every(controllersEvery, s.checkControllers),
+		job("check the gateways", s.checkGateways),
+		s.membership.KeepGatewayRecord,
+		job("revise replica counts", NewReplicaAudit(s).step),
+		every(monitorEvery, (&defectMaintainer{s: s}).step),
+		job("record alerts", (&notifier{s: s}).step),
+	)
 }
 
 // Health returns the health of the cluster as this server sees it. It does not block.
@@ -162,9 +164,27 @@ func (s *Monitor) ownProblems() []catalog.Problem {
 			Text: fmt.Sprintf("%s cannot compact or defragment the catalog: %v", host, err), Fix: cmp.Or(api.Hint(err), "the server retries; see its log for details"),
 		})
 	}
+	jobs := s.jobProblems(host)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return controller.Summarize(slices.Concat(catalogProblems(s.mu.etcd, st.Fullness), s.mu.controllers, s.mu.gateways, more, s.mu.media, s.mu.webhook)).Problems
+	return controller.Summarize(slices.Concat(catalogProblems(s.mu.etcd, st.Fullness), s.mu.controllers, s.mu.gateways, more, s.mu.media, s.mu.webhook, jobs)).Problems
+}
+
+// jobProblems lists the background jobs that keep failing, unless an unusable catalog explains that.
+// They are private, because an error may name any user's medium.
+func (s *Monitor) jobProblems(host string) (out []catalog.Problem) {
+	failing := s.opts.Jobs.Failing()
+	if len(failing) == 0 || s.Healthy() != nil {
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(failing)) {
+		firstLine, _, _ := strings.Cut(failing[name].Error(), "\n")
+		out = append(out, catalog.Problem{
+			Code: codeJobFailing, Severity: catalog.SeverityNote, Object: host + ": " + name, Private: true,
+			Text: fmt.Sprintf("server %s cannot %s: %s", host, name, firstLine), Fix: "the server retries; see its log for details",
+		}.Shortened())
+	}
+	return out
 }
 
 // sessionProblems says why this server cannot use the catalog, if it cannot.
@@ -390,7 +410,7 @@ func VisibleHealth(h controller.Summary, admin bool) controller.Summary {
 	if admin {
 		return h
 	}
-	problems := slices.Clone(h.Problems)
+	problems := slices.DeleteFunc(slices.Clone(h.Problems), func(p catalog.Problem) bool { return p.Code == codeJobFailing })
 	for i, p := range problems {
 		if p.Private {
 			problems[i] = catalog.Problem{Code: p.Code, Severity: p.Severity, Text: "a medium " + controller.Affliction(p.Code, 1), Fix: `"atoll status" shows its name to an administrator`}

@@ -32,7 +32,7 @@ type notifier struct {
 	retryAt  time.Time
 }
 
-func (n *notifier) step(ctx context.Context) {
+func (n *notifier) step(ctx context.Context) error {
 	webhook := n.s.cat.State().Overrides.Webhook
 	if !webhook.Set.Equal(n.webhook.Set) {
 		*n = notifier{s: n.s, webhook: webhook}
@@ -40,7 +40,7 @@ func (n *notifier) step(ctx context.Context) {
 	}
 	defer n.publish()
 	if webhook.URL == "" {
-		return
+		return nil
 	}
 	n.reportQuorum(ctx)
 	if !n.s.leads() {
@@ -48,12 +48,13 @@ func (n *notifier) step(ctx context.Context) {
 		if len(n.own.Alerts) == 0 {
 			n.failures = 0
 		}
-		return
+		return nil
 	}
-	if err := n.reportCluster(ctx); err != nil {
-		n.s.log.Debug("alerts not read or saved; retrying", "err", err)
+	err := n.reportCluster(ctx)
+	if err != nil {
 		n.cluster = nil
 	}
+	return err
 }
 
 func (n *notifier) reportQuorum(ctx context.Context) {

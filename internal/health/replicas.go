@@ -37,26 +37,24 @@ type ReplicaAudit struct {
 func NewReplicaAudit(s *Monitor) *ReplicaAudit { return &ReplicaAudit{s: s} }
 
 // step audits the media if this server leads and it is time.
-func (a *ReplicaAudit) step(ctx context.Context) {
+func (a *ReplicaAudit) step(ctx context.Context) error {
 	s := a.s
 	st := s.cat.State()
 	if !s.leads() || st.Restored != nil {
 		a.seen = ""
-		return
+		return nil
 	}
 	inputs := fmt.Sprint(controller.DefaultCopies(st, 0), st.Copies, st.Codes, st.Classes)
 	if inputs == a.seen && time.Now().Before(a.next) {
-		return
+		return nil
 	}
 	if err := a.Run(ctx, st); err != nil {
-		if ctx.Err() == nil {
-			s.log.Debug("replica counts not revised; retrying", "err", err)
-		}
-		return
+		return err
 	}
 	if a.seen, a.next = inputs, time.Now().Add(auditRest); len(st.Copies) > 1 || len(st.Codes)+len(st.Classes) > 0 {
 		a.next = time.Now().Add(auditMixed)
 	}
+	return nil
 }
 
 // Run audits all media once.

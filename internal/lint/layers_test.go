@@ -26,6 +26,7 @@ var layers = map[string]int{
 	"web":            1, // the console
 
 	"internal/textfile": 1,
+	"internal/periodic": 1,
 	"internal/holes":    1,
 	"internal/await":    1,
 

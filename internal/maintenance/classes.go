@@ -11,7 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/periodic"
 )
 
 const (
@@ -36,14 +36,8 @@ type classMover struct {
 // moveClasses runs a classMover while this process leads.
 func (w *Worker) moveClasses(ctx context.Context) {
 	c := &classMover{w: w, paused: map[atoll.MediumID]pause{}}
-	for range retry.Every(ctx, tendEvery) {
-		if st := w.cat.State(); !w.leads() || len(st.Classes) == 0 || st.Restored != nil {
-			continue
-		}
-		if err := c.pass(ctx); err != nil && ctx.Err() == nil {
-			w.log.Debug("closed media not checked for their disk classes; retrying", "err", err)
-		}
-	}
+	active := func() bool { return w.leadsVerified() && len(w.cat.State().Classes) > 0 }
+	w.opts.Jobs.Every(ctx, tendEvery, periodic.Job{Name: "check the disk classes of closed media", If: active, Run: c.pass})
 }
 
 // pass visits those of the next media that need it.

@@ -11,7 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/volume"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/periodic"
 )
 
 const (
@@ -49,14 +49,7 @@ func (g *closedGarbage) due(bytes int64, now time.Time) bool {
 // compactIdle runs an idleCompactor while this process leads.
 func (w *Worker) compactIdle(ctx context.Context) {
 	c := &idleCompactor{w: w, media: map[atoll.MediumID]*closedGarbage{}}
-	for range retry.Every(ctx, idleEvery) {
-		if !w.leads() || w.cat.State().Restored != nil {
-			continue
-		}
-		if err := c.pass(ctx); err != nil && ctx.Err() == nil {
-			w.log.Debug("closed media not checked for garbage; retrying", "err", err)
-		}
-	}
+	w.opts.Jobs.Every(ctx, idleEvery, periodic.Job{Name: "check closed media for garbage", If: w.leadsVerified, Run: c.pass})
 }
 
 // pass visits the media that are due.

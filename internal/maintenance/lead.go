@@ -7,13 +7,13 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/periodic"
 )
 
 // leadEvery is how often the leader looks at the trash and the schedules.
 const leadEvery = 2 * time.Second
 
-// passLimit bounds a pass of the leader. The next one continues its work.
+// passLimit bounds each step of the leader. The next pass continues its work.
 const passLimit = time.Minute
 
 // lead runs the leader's periodic tasks, such as emptying the trash and creating scheduled versions. It is
@@ -23,44 +23,52 @@ func (w *Worker) lead(ctx context.Context) {
 	var scarcity Scarcity
 	var rewound time.Time
 	compare := &comparer{w: w}
-	for range retry.Every(ctx, leadEvery) {
-		if err := catalog.CheckLevel(w.cat.State().Cluster, w.opts.Level); err != nil {
-			w.opts.Fail(err) // The format level was raised while this server was cut off.
-			return
-		}
-		if err := w.expireHosts(ctx, time.Now()); err != nil && ctx.Err() == nil {
-			w.log.Warn("maintenance of a host not ended; retrying", "err", err)
-		}
-		if !w.leads() {
-			w.noteTrash(nil)
-			scarcity = Scarcity{}
-			continue
-		}
-		if w.cat.State().Restored != nil {
-			compare.run(ctx)
-			continue
-		}
-		pass, done := context.WithTimeout(ctx, passLimit)
-		if err := w.raiseLevel(pass); err != nil && ctx.Err() == nil {
-			w.log.Warn("format level not raised", "err", err)
-		}
-		if err := w.opts.StepAuthorities(pass); err != nil && ctx.Err() == nil {
-			w.log.Warn("CA rotation step failed; retrying", "err", err)
-		}
-		if err := w.ExpireTrash(pass, time.Now(), &scarcity); err != nil && ctx.Err() == nil {
-			w.log.Warn("trash purge failed", "err", err)
-		}
-		if time.Since(rewound) > rewindEvery && w.RewindSchedules(pass, time.Now()) == nil { // After a failure, the next pass retries.
-			rewound = time.Now()
-		}
-		if err := w.stepEncryption(pass); err != nil && ctx.Err() == nil {
-			w.log.Warn("key rotation not finished; retrying", "err", err)
-		}
-		if err := w.RunSchedules(ctx, time.Now()); err != nil && ctx.Err() == nil {
-			w.log.Warn("scheduled versions not created; retrying in a minute", "err", err)
-		}
-		done()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	step := func(name string, run func(context.Context) error) periodic.Job {
+		return periodic.Job{Name: name, If: w.leadsVerified, Timeout: passLimit, Run: run}
 	}
+	trash := step("purge the trash", func(ctx context.Context) error { return w.ExpireTrash(ctx, time.Now(), &scarcity) })
+	trash.Else = func() {
+		w.noteTrash(nil)
+		scarcity = Scarcity{}
+	}
+	w.opts.Jobs.Every(ctx, leadEvery,
+		periodic.Job{Name: "check the format level", Run: func(context.Context) error {
+			if err := catalog.CheckLevel(w.cat.State().Cluster, w.opts.Level); err != nil {
+				w.opts.Fail(err) // The format level was raised while this server was cut off.
+				stop()
+			}
+			return nil
+		}},
+		periodic.Job{Name: "end the maintenance of a host", Run: atNow(w.expireHosts)},
+		step("raise the format level", w.raiseLevel),
+		step("rotate the CA", w.opts.StepAuthorities),
+		trash,
+		step("correct the times of schedules", func(ctx context.Context) error {
+			if time.Since(rewound) <= rewindEvery {
+				return nil
+			}
+			err := w.RewindSchedules(ctx, time.Now())
+			if err == nil {
+				rewound = time.Now()
+			}
+			return err
+		}),
+		step("apply the cluster key", w.stepEncryption),
+		periodic.Job{Name: "run snapshot schedules", If: w.leadsVerified, Backoff: retrySchedule, Run: atNow(w.RunSchedules)},
+		periodic.Job{Name: "compare the restored catalog", If: w.leads, Run: func(ctx context.Context) error {
+			if w.cat.State().Restored != nil {
+				compare.run(ctx)
+			}
+			return nil
+		}},
+	)
+}
+
+// atNow gives each run of a job the present time.
+func atNow(run func(context.Context, time.Time) error) func(context.Context) error {
+	return func(ctx context.Context) error { return run(ctx, time.Now()) }
 }
 
 // raiseLevel finalizes an upgrade that is due, if the settings ask for that.

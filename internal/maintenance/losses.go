@@ -10,7 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/controller"
 	"github.com/atollstore/atoll/internal/medium"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -210,20 +210,15 @@ func (s *lossSearch) candidates(h catalog.Head) (out []atoll.CopysetID) {
 
 // reassign has the leader give live members to the dead copysets that no medium uses (controller D12).
 func (w *Worker) reassign(ctx context.Context) {
-	for pause := reassignEvery; retry.Sleep(ctx, pause) == nil; {
-		began := time.Now()
-		if err := w.reassignOnce(ctx); err != nil && ctx.Err() == nil {
-			w.log.Warn("empty copysets of lost nodes not reassigned; retrying", "err", err)
-		}
-		pause = min(reassignEvery+searchRest*time.Since(began), searchRestMax)
-	}
+	w.opts.Jobs.Paced(ctx, reassignEvery, searchPause, periodic.Job{Name: "reassign the copysets of lost nodes", If: w.leadsVerified, Run: w.reassignOnce})
+}
+
+func searchPause(took time.Duration, _ error) time.Duration {
+	return min(reassignEvery+searchRest*took, searchRestMax)
 }
 
 func (w *Worker) reassignOnce(ctx context.Context) error {
 	st := w.cat.State()
-	if !w.leads() || st.Restored != nil {
-		return nil
-	}
 	dead := controller.DeadCopysets(st, time.Now(), w.opts.RepairFrom)
 	if len(dead) == 0 {
 		w.deadSetUsers = nil

@@ -5,13 +5,12 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/controller"
 	"github.com/atollstore/atoll/internal/mediaset"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/periodic"
 )
 
 // lossWrites limits the defects that one search records, because each is sent to all servers.
@@ -20,19 +19,13 @@ const lossWrites = 256
 // watchLosses has the leader keep a defect for each medium with data that was only on removed nodes,
 // so that status can name it. It reads no media while every copyset has enough members.
 func (w *Worker) watchLosses(ctx context.Context) {
-	for pause := reassignEvery; retry.Sleep(ctx, pause) == nil; {
-		began := time.Now()
-		if err := w.recordLosses(ctx); err != nil && ctx.Err() == nil {
-			w.log.Debug("media with lost data not recorded; retrying", "err", err)
-		}
-		pause = min(reassignEvery+searchRest*time.Since(began), searchRestMax)
-	}
+	w.opts.Jobs.Paced(ctx, reassignEvery, searchPause, periodic.Job{Name: "search for lost data", If: w.leadsVerified, Run: w.recordLosses})
 }
 
 // recordLosses searches once, and brings the defects up to date.
 func (w *Worker) recordLosses(ctx context.Context) error {
 	st := w.cat.State()
-	if !w.leads() || st.Restored != nil || st.Cluster.Level < catalog.LevelLostMedia {
+	if st.Cluster.Level < catalog.LevelLostMedia {
 		return nil
 	}
 	var found map[atoll.MediumID]Loss

@@ -10,7 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/periodic"
 )
 
 // Media that nobody has open are looked after by the leader's tender: deleted
@@ -79,24 +79,18 @@ func (w *Worker) tend(ctx context.Context) {
 	wg.Go(func() { w.moveClasses(ctx) })
 	wg.Go(func() { w.compactIdle(ctx) })
 	t := NewTender(w)
-	for range retry.Every(ctx, tendEvery) {
-		if !w.leads() {
-			t = NewTender(w)
-			w.opts.Quotas.SetClosedGarbage(0)
-			continue
-		}
-		if err := t.shrinkAll(ctx, time.Now()); err != nil && ctx.Err() == nil {
-			w.log.Warn("maintenance of deleted media failed", "err", err)
-		}
-		if err := t.reclaimClosed(ctx); err != nil && ctx.Err() == nil {
-			w.log.Warn("garbage of closed media not reclaimed; retrying", "err", err)
-		}
-		if used := w.used(); used >= Tight {
-			if err := t.CareFor(ctx, time.Now(), used); err != nil && ctx.Err() == nil {
-				w.log.Warn("maintenance of closed volumes failed", "err", err)
-			}
-		}
+	forget := func() {
+		*t = *NewTender(w)
+		w.opts.Quotas.SetClosedGarbage(0)
 	}
+	w.opts.Jobs.Every(ctx, tendEvery,
+		periodic.Job{Name: "reclaim the space of deleted media", If: w.leads, Else: forget, Run: atNow(t.shrinkAll)},
+		periodic.Job{Name: "reclaim the garbage of closed media", If: w.leads, Run: t.reclaimClosed},
+		periodic.Job{
+			Name: "compact closed media", If: func() bool { return w.leads() && w.used() >= Tight },
+			Run: func(ctx context.Context) error { return t.CareFor(ctx, time.Now(), w.used()) },
+		},
+	)
 }
 
 // shrinkAll visits the deleted media whose pins have changed.

@@ -11,7 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -24,18 +24,10 @@ const unclaimedRetry = time.Minute
 // watchUnclaimed keeps the defects of unclaimed segments up to date while this server leads.
 func (w *Worker) watchUnclaimed(ctx context.Context) {
 	searched := map[atoll.NodeID]atoll.UUID{} // These processes served the nodes at their search.
-	for range retry.Every(ctx, leadEvery) {
-		st := w.cat.State()
-		if !w.leads() || st.Restored != nil {
-			clear(searched)
-			continue
-		}
-		err := w.searchUnclaimed(ctx, st, searched)
-		if err != nil && ctx.Err() == nil {
-			w.log.Debug("search for unclaimed segments failed; retrying", "err", err)
-			_ = retry.Sleep(ctx, unclaimedRetry) // The loop ends with ctx.
-		}
-	}
+	w.opts.Jobs.Paced(ctx, leadEvery, periodic.Pauses(leadEvery, unclaimedRetry), periodic.Job{
+		Name: "search for unclaimed segments", If: w.leadsVerified, Else: func() { clear(searched) },
+		Run: func(ctx context.Context) error { return w.searchUnclaimed(ctx, w.cat.State(), searched) },
+	})
 }
 
 // searchUnclaimed lists the nodes that have come up. If any has come or gone, it also reviews the earlier findings.

@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/periodic"
 )
 
 // Servers publish the load of their open media. The load decides which server opens a medium that has no
@@ -38,25 +39,18 @@ func NewShedder(w *Worker) *Shedder { return &Shedder{w: w, moved: map[string]ti
 
 // shed balances the load periodically until the server stops.
 func (w *Worker) shed(ctx context.Context) {
-	tick := time.NewTicker(ShedEvery)
-	defer tick.Stop()
 	h := NewShedder(w)
-	for {
+	active := func() bool {
 		select {
-		case <-ctx.Done():
-			return
 		case <-w.stopping:
-			return
-		case <-tick.C:
-		}
-		if !w.leads() {
-			h.looks = 0
-			continue
-		}
-		if err := h.Look(ctx, time.Now()); err != nil && ctx.Err() == nil {
-			w.log.Warn("load balancing could not hand over a busy server's media", "err", err)
+			return false
+		default:
+			return w.leads()
 		}
 	}
+	w.opts.Jobs.Every(ctx, ShedEvery, periodic.Job{
+		Name: "balance the load", If: active, Else: func() { h.looks = 0 }, Backoff: ShedAfter * ShedEvery, Run: atNow(h.Look),
+	})
 }
 
 // Look checks the load once, and hands one medium over if a server has been overloaded for long enough.

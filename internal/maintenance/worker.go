@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/stream"
 )
@@ -31,6 +32,7 @@ type Options struct {
 	Nodes    *stream.Nodes
 	Media    *mediaset.Set
 	Quotas   *quota.Service
+	Jobs     *periodic.Runner
 	Versions Versions
 	Keys     *crypt.Keyring // Keys is nil without a cluster key.
 	// Client returns a client of a server's API whose calls end with that server's lease.
@@ -100,6 +102,9 @@ func (w *Worker) Run(ctx context.Context) {
 	}
 	wg.Wait()
 }
+
+// leadsVerified reports whether this server leads, and no restored catalog awaits its comparison with the nodes.
+func (w *Worker) leadsVerified() bool { return w.leads() && w.cat.State().Restored == nil }
 
 // trashCollector shows what the leader last counted in the trash.
 type trashCollector struct {

@@ -8,14 +8,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/kv"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/periodic"
 )
 
 // Automatic backups lack the CA's key, so that servers without the controller role can keep them.
@@ -34,14 +33,7 @@ const (
 
 // KeepBackups takes a backup of the catalog every hour until stop is called, which waits for it.
 func (s *Membership) KeepBackups() (stop func() error) {
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() { s.backUpHourly(ctx) })
-	return func() error {
-		cancel()
-		wg.Wait()
-		return nil
-	}
+	return periodic.Start(context.Background(), s.backUpHourly)
 }
 
 func (s *Membership) backUpHourly(ctx context.Context) {
@@ -51,16 +43,7 @@ func (s *Membership) backUpHourly(ctx context.Context) {
 		taken, _ := time.Parse(backupName, filepath.Base(paths[0]))
 		wait += min(backupEvery, max(0, time.Until(taken.Add(backupEvery))))
 	}
-	for {
-		if retry.Sleep(ctx, wait) != nil {
-			return
-		}
-		wait = backupEvery
-		if err := s.TakeBackup(ctx); err != nil && ctx.Err() == nil {
-			s.log.Warn("automatic backup of the catalog failed; retrying", "err", err)
-			wait = backupRetry
-		}
-	}
+	s.opts.Jobs.Paced(ctx, wait, periodic.Pauses(backupEvery, backupRetry), periodic.Job{Name: "back up the catalog", Run: s.TakeBackup})
 }
 
 // TakeBackup adds a backup of the catalog to those in the data directory.

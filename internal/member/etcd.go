@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/textfile"
 )
@@ -152,16 +153,16 @@ func (m *etcdMonitor) setStatus(st kv.EtcdStatus, err error) {
 // GuardCatalog starts the background tasks that keep users from filling the catalog.
 func (s *Membership) GuardCatalog() (stop func() error) {
 	var c census
-	publishing := every(etcdPollEvery, s.publishFullness)
-	counting := every(etcdPollEvery, func(ctx context.Context) { c.run(ctx, s) }) // A census may take minutes.
-	return func() error {
-		counting()
-		publishing()
-		return nil
-	}
+	return periodic.Start(context.Background(), func(ctx context.Context) {
+		s.opts.Jobs.Every(ctx, etcdPollEvery, periodic.Job{Name: "publish how full the catalog is", Run: s.publishFullness})
+	}, func(ctx context.Context) {
+		for range retry.Every(ctx, etcdPollEvery) {
+			c.run(ctx, s) // A census may take minutes.
+		}
+	})
 }
 
-func (s *Membership) publishFullness(ctx context.Context) {
+func (s *Membership) publishFullness(ctx context.Context) error {
 	m := &s.office.monitor
 	m.mu.Lock()
 	f, known, cleared := catalog.Fullness{All: m.mu.status.Full(), Owners: m.mu.owners}, m.mu.err == nil, m.mu.cleared
@@ -171,10 +172,9 @@ func (s *Membership) publishFullness(ctx context.Context) {
 		s.note(ctx, catalog.Event{Kind: "controller", Level: "warn", Text: "etcd ran out of space; history compacted and alarm cleared"})
 	}
 	if known && s.leads() {
-		if err := s.cat.SetFullness(ctx, s.session(), f); err != nil {
-			s.log.Debug("fullness of the catalog not published; retrying", "err", err)
-		}
+		return s.cat.SetFullness(ctx, s.session(), f)
 	}
+	return nil
 }
 
 // census finds the users whose records exceed their share of the catalog. It reads

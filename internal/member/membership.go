@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/pki"
 )
 
@@ -67,6 +68,7 @@ type Options struct {
 	Config  *Config
 	DataDir *Home
 	Peers   *Peers
+	Jobs    *periodic.Runner
 	// Session returns the server's present session, Leads whether it is the elected controller.
 	Session func() *catalog.Session
 	Leads   func() bool

@@ -12,8 +12,11 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/settings"
+	"sync"
 )
 
 // A medium may have a quota, and a user one for all media that are theirs. What
@@ -166,24 +169,14 @@ func (a *Account) over(live int64) (left int64, full error) {
 }
 
 // Run counts what open media take, until ctx ends.
-func (s *Service) Run(ctx context.Context) {
-	t, often := time.NewTicker(tallyEvery), time.NewTicker(dbEvery)
-	defer t.Stop()
-	defer often.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-often.C:
-			s.tellDatabases()
-			continue
-		case <-t.C:
-		}
-		pass, done := context.WithTimeout(ctx, time.Minute)
-		if err := s.UpdateAll(pass); err != nil && ctx.Err() == nil {
-			s.opts.Log.Debug("quotas not looked at", "err", err)
-		}
-		done()
+func (s *Service) Run(ctx context.Context, jobs *periodic.Runner) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		jobs.Every(ctx, tallyEvery, periodic.Job{Name: "count the use of quotas", Timeout: time.Minute, Run: s.UpdateAll})
+	})
+	for range retry.Every(ctx, dbEvery) {
+		s.tellDatabases()
 	}
 }
 

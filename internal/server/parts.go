@@ -44,7 +44,7 @@ func (s *Server) newMembership() {
 	s.membership = member.New(member.Options{
 		Config: s.self, DataDir: s.home, Peers: s.neighbours, Session: s.session, Leads: s.leads, Note: s.events.Note, Fail: s.fail,
 		Rekey: func(ctx context.Context) error { return s.logins.Keys.Reload(ctx, s.cat) },
-		Group: &s.wg, Log: s.log, Metrics: s.metrics.catalog,
+		Jobs:  s.jobs, Group: &s.wg, Log: s.log, Metrics: s.metrics.catalog,
 		Demo: s.opts.Demo, Offline: s.opts.offline, Level: s.opts.level, EtcdQuota: s.opts.etcdQuota, RenewEvery: s.opts.renewLook,
 	})
 }
@@ -75,7 +75,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.onStop(s.volumes.Close)
 	s.wg.Go(func() { ingest.WatchImports(bg, s.volumes, s.exports) })
 	s.wg.Go(func() { s.volumes.Run(bg) })
-	s.wg.Go(func() { s.quotas.Run(bg) })
+	s.wg.Go(func() { s.quotas.Run(bg, s.jobs) })
 	s.onStop(s.neighbours.Close)
 	s.logins = auth.New(s.cat, s.home.Identity)
 	s.wg.Go(func() { s.logins.ReviewGrants(bg) })
@@ -100,7 +100,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.worker = maintenance.New(maintenance.Options{
 		Catalog: s.cat, Nodes: s.nodes, Media: s.volumes, Quotas: s.quotas, Client: s.router.Client, Versions: s.control.Backend, StepAuthorities: s.membership.StepAuthorities,
 		Host: s.session().Process().Host, Leads: s.leads, Note: s.events.Note, Fail: s.fail, Stopping: s.stopping, Log: s.log, Registry: s.reg,
-		Keys: s.keys, RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, AutoFinalize: s.cfg.AutoFinalize || s.opts.Demo, Demo: s.opts.Demo,
+		Jobs: s.jobs, Keys: s.keys, RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, AutoFinalize: s.cfg.AutoFinalize || s.opts.Demo, Demo: s.opts.Demo,
 	})
 	s.wg.Go(func() { s.worker.Run(bg) })
 	s.wg.Go(func() { mirrors.Run(bg) })
@@ -117,7 +117,7 @@ func (s *Server) newControl() {
 	s.monitor = health.New(health.Options{
 		Catalog: s.cat, Nodes: s.nodes, Membership: s.membership, Disks: s.disks, Media: s.volumes, Router: s.router, Net: s.self.Net,
 		Session: s.session, Leads: s.leads, Note: s.events.Note, Group: &s.wg, Log: s.log, Registry: s.reg,
-		Data: s.cfg.Data, Listen: s.cfg.Listen, Replicas: s.cfg.Replicas,
+		Jobs: s.jobs, Data: s.cfg.Data, Listen: s.cfg.Listen, Replicas: s.cfg.Replicas,
 		ExternalEtcd: len(s.cfg.Etcd) > 0, OpenGateways: s.openGateways, Demo: s.opts.Demo,
 	})
 	b := service.New(service.Options{

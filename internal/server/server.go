@@ -42,6 +42,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/node"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/retry"
@@ -102,6 +103,7 @@ type Server struct {
 	membership *member.Membership
 	discovery  *discovery.Service // nil without the setting peers
 	neighbours *member.Peers
+	jobs       *periodic.Runner
 	events     *health.EventLog
 	cat        *catalog.Catalog
 	cluster    catalog.Cluster
@@ -227,6 +229,7 @@ func newServer(cfg *Config, o Options) *Server {
 	s.self.Net, s.self.Store, s.self.Hostname = o.Machine.Net, o.Machine.Store, o.Machine.Hostname
 	s.self.DetectNAT()
 	s.newMetrics()
+	s.jobs = &periodic.Runner{Log: s.log, HasQuorum: func() bool { return s.session().Valid() }}
 	s.events = health.NewEventLog(health.EventOptions{Session: s.session, Leads: s.leads, Host: cfg.Host, Offline: o.offline, Log: s.log})
 	return s
 }
@@ -502,9 +505,7 @@ func (s *Server) watchSession(bg context.Context) {
 
 // startController runs the control loops when this process is elected.
 func (s *Server) startController(_, bg context.Context) error {
-	ctx, cancel := context.WithCancel(bg)
-	var wg sync.WaitGroup
-	wg.Go(func() {
+	s.onStop(periodic.Start(bg, func(ctx context.Context) {
 		for ctx.Err() == nil {
 			changed, sess := s.membership.RoleChanged(), s.session()
 			if !s.membership.Controls() {
@@ -532,12 +533,7 @@ func (s *Server) startController(_, bg context.Context) error {
 				s.log.Warn("controller not closed cleanly", "err", err)
 			}
 		}
-	})
-	s.onStop(func() error {
-		cancel()
-		wg.Wait()
-		return nil
-	})
+	}))
 	return nil
 }
 

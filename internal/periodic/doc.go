@@ -1,0 +1,3 @@
+// Package periodic runs a server's background jobs, logs their failures, and lists those that keep failing.
+// A loop that cannot fail needs only retry.Every.
+package periodic
