@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -15,8 +14,8 @@ import (
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/offsite"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/remote"
-	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
@@ -46,9 +45,8 @@ type pages struct {
 	rec    catalog.Medium
 	log    *slog.Logger
 
-	reader       uint64             // reader identifies the lease.
-	stopRenewing context.CancelFunc // stopRenewing is nil at a read-only remote, which takes no leases.
-	renewer      sync.WaitGroup
+	reader       uint64 // reader identifies the lease.
+	stopRenewing func() // stopRenewing is nil at a read-only remote, which takes no leases.
 }
 
 func (b *Browser) openPages(ctx context.Context, at catalog.Remote, c offsite.Copy, rec catalog.Medium) (mediaset.Pages, error) {
@@ -59,13 +57,7 @@ func (b *Browser) openPages(ctx context.Context, at catalog.Remote, c offsite.Co
 	p := &pages{store: store, stored: c, rec: rec, log: b.opts.Log.With("copy", rec.Name), reader: rand.Uint64()}
 	if !at.ReadOnly {
 		p.renew(ctx) // The lease comes first, so that the reader checks that the copy was still there.
-		renewing, stop := context.WithCancel(context.Background())
-		p.stopRenewing = stop
-		p.renewer.Go(func() {
-			for range retry.Every(renewing, renewEvery) {
-				p.renew(renewing)
-			}
-		})
+		p.stopRenewing = periodic.Tick(renewEvery, p.renew)
 	}
 	if p.Reader, err = store.NewReader(ctx, c.ID, b.opts.Memory); err != nil {
 		p.closeStore(ctx)
@@ -103,7 +95,6 @@ func (p *pages) closeStore(ctx context.Context) {
 		return
 	}
 	p.stopRenewing()
-	p.renewer.Wait()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
 	if err := p.store.Release(ctx, p.stored.ID, p.reader); err != nil {

@@ -17,7 +17,7 @@ func (a *App) overwrite(ctx context.Context, v *atollv1.Volume, src Source, t Tr
 	inPlace := false
 	err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
 		inPlace = !keepsOldData(ctx, c, v, src)
-		s := &diffStage{stageDisk: stageDisk{Image: &Image{C: c, Name: v.Name, Conns: t.Conns}, urls: v.Urls}, vol: v, stop: make(chan struct{})}
+		s := &diffStage{stageDisk: stageDisk{Image: &Image{C: c, Name: v.Name, Conns: t.Conns}, urls: v.Urls}, vol: v, stop: func() {}}
 		err := a.fenceIfBusy(ctx, c, v.Name, force, func() error {
 			return s.begin(ctx, &atollv1.BeginImportRequest{Name: v.Name, InPlace: inPlace})
 		})

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/rbdstream"
 	"github.com/atollstore/atoll/internal/transfer"
 )
@@ -31,7 +31,7 @@ func (t Target) Begin(ctx context.Context, from string, force bool) (transfer.St
 	if err != nil {
 		return nil, err
 	}
-	s := &diffStage{stageDisk: stageDisk{Image: t.Image, urls: vol.Urls}, vol: vol, stop: make(chan struct{})}
+	s := &diffStage{stageDisk: stageDisk{Image: t.Image, urls: vol.Urls}, vol: vol, stop: func() {}}
 	var v *atollv1.Version
 	if from == "" || force {
 		if v, err = t.freeze(ctx); err != nil {
@@ -152,10 +152,9 @@ func (d *stageDisk) sizeProps() map[string]string {
 type diffStage struct {
 	stageDisk
 	vol  *atollv1.Volume
-	base *state        // a version made for this import, nil if none
-	id   string        // empty before it has begun
-	stop chan struct{} // closed when the import ends
-	wg   sync.WaitGroup
+	base *state // a version made for this import, nil if none
+	id   string // empty before it has begun
+	stop func() // stop ends the calls of keep.
 }
 
 // begin starts the import on the server.
@@ -169,35 +168,21 @@ func (s *diffStage) begin(ctx context.Context, req *atollv1.BeginImportRequest) 
 		return err
 	}
 	s.size = ExactSize(s.vol.Properties, s.disk.Size())
-	s.wg.Go(s.keep)
+	s.stop = periodic.Tick(keepEvery, s.keep)
 	return nil
 }
 
 // keep tells the server that the import is alive.
-func (s *diffStage) keep() {
-	t := time.NewTicker(keepEvery)
-	defer t.Stop()
-	for {
-		select {
-		case <-s.stop:
-			return
-		case <-t.C:
-		}
-		ctx, cancel := context.WithTimeout(context.Background(), keepEvery)
-		// An import that the server does not know any more fails at its next step.
-		_, _ = s.C.Versions.KeepImport(ctx, &atollv1.KeepImportRequest{ImportId: s.id, Medium: s.Name})
-		cancel()
-	}
+func (s *diffStage) keep(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepEvery)
+	defer cancel()
+	// An import that the server does not know any more fails at its next step.
+	_, _ = s.C.Versions.KeepImport(ctx, &atollv1.KeepImportRequest{ImportId: s.id, Medium: s.Name})
 }
 
 // end stops keeping the import alive and disconnects.
 func (s *diffStage) end() error {
-	select {
-	case <-s.stop:
-	default:
-		close(s.stop)
-	}
-	s.wg.Wait()
+	s.stop()
 	err := s.close()
 	if s.base != nil {
 		err = errors.Join(err, s.base.Close())

@@ -109,25 +109,18 @@ type Monitor struct {
 // Start starts the health checks, and the repairs of media that follow from them.
 func (s *Monitor) Start(ctx context.Context) (stop func() error) {
 	s.opts.Registry.MustRegister(healthCollector{s}, newCopyCollector(s))
-	every := func(d time.Duration, step func(context.Context)) func(context.Context) {
-		return func(ctx context.Context) {
-			for range retry.Every(ctx, d) {
-				step(ctx)
-			}
-		}
-	}
 	job := func(name string, run func(context.Context) error) func(context.Context) {
 		return func(ctx context.Context) { s.opts.Jobs.Every(ctx, monitorEvery, periodic.Job{Name: name, Run: run}) }
 	}
 	return periodic.Start(ctx,
-		every(monitorEvery, (&publisher{s: s}).step),
-		every(monitorEvery, s.checkOpenMedia),
-		every(monitorEvery, s.KeepAllReplicas),
-		every(controllersEvery, s.checkControllers),
+		periodic.Loop(monitorEvery, (&publisher{s: s}).step),
+		periodic.Loop(monitorEvery, s.checkOpenMedia),
+		periodic.Loop(monitorEvery, s.KeepAllReplicas),
+		periodic.Loop(controllersEvery, s.checkControllers),
 		job("check the gateways", s.checkGateways),
 		s.membership.KeepGatewayRecord,
 		job("revise replica counts", NewReplicaAudit(s).step),
-		every(monitorEvery, (&defectMaintainer{s: s}).step),
+		periodic.Loop(monitorEvery, (&defectMaintainer{s: s}).step),
 		job("record alerts", (&notifier{s: s}).step),
 	)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -73,11 +72,8 @@ func (w *Worker) tend(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer w.volumes.OnClose(cancel)()
-	var wg sync.WaitGroup
-	defer wg.Wait() // tend returns only when ctx has ended
-	wg.Go(func() { w.opts.Quotas.ReportSpace(ctx) })
-	wg.Go(func() { w.moveClasses(ctx) })
-	wg.Go(func() { w.compactIdle(ctx) })
+	stop := periodic.Start(ctx, w.opts.Quotas.ReportSpace, w.moveClasses, w.compactIdle)
+	defer func() { _ = stop() }()
 	t := NewTender(w)
 	forget := func() {
 		*t = *NewTender(w)

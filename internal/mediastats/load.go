@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 const (
@@ -19,15 +20,12 @@ const (
 // ReportLoad measures the load of the open media and reports it to the other servers, until stopping
 // is closed. It samples at the given interval, or at the default one for 0.
 func (s *Stats) ReportLoad(ctx context.Context, stopping <-chan struct{}, session func() *catalog.Session, every time.Duration) {
-	tick := time.NewTicker(cmp.Or(every, sampleEvery))
-	defer tick.Stop()
-	for last := time.Now(); ; {
+	last := time.Now()
+	for range retry.Every(ctx, cmp.Or(every, sampleEvery)) {
 		select {
-		case <-ctx.Done():
-			return
 		case <-stopping:
 			return
-		case <-tick.C:
+		default:
 		}
 		now, reported := s.sample(time.Since(last)), session().Process().Duty
 		last = time.Now()

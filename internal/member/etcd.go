@@ -15,7 +15,6 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/periodic"
-	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/textfile"
 )
 
@@ -74,22 +73,7 @@ func (s *Membership) EtcdMaintenanceError() error {
 func (s *Membership) monitorEtcd(start context.Context) {
 	s.office.monitor.maintainer = catalog.NewMaintainer(s.log, s.office.monitor.up)
 	s.pollEtcd(start)
-	s.stopPolling = every(etcdPollEvery, s.pollEtcd)
-}
-
-// every calls fn at intervals until stop is called, which waits for it.
-func every(interval time.Duration, fn func(context.Context)) (stop func()) {
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for range retry.Every(ctx, interval) {
-			fn(ctx)
-		}
-	})
-	return func() {
-		cancel()
-		wg.Wait()
-	}
+	s.stopPolling = periodic.Tick(etcdPollEvery, s.pollEtcd)
 }
 
 func (s *Membership) pollEtcd(ctx context.Context) {
@@ -155,11 +139,7 @@ func (s *Membership) GuardCatalog() (stop func() error) {
 	var c census
 	return periodic.Start(context.Background(), func(ctx context.Context) {
 		s.opts.Jobs.Every(ctx, etcdPollEvery, periodic.Job{Name: "publish how full the catalog is", Run: s.publishFullness})
-	}, func(ctx context.Context) {
-		for range retry.Every(ctx, etcdPollEvery) {
-			c.run(ctx, s) // A census may take minutes.
-		}
-	})
+	}, periodic.Loop(etcdPollEvery, func(ctx context.Context) { c.run(ctx, s) })) // A census may take minutes.
 }
 
 func (s *Membership) publishFullness(ctx context.Context) error {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
@@ -30,8 +31,8 @@ const ProblemCutOff = "controller-cut-off"
 // the session's renewals stand in for probes.
 func (s *Membership) FollowQuorum(idle func() bool) {
 	f := &fallback{s: s, idle: idle}
-	stop := every(probeEvery, f.step)
-	stopChecks := every(supersededEvery, s.CheckSuperseded)
+	stop := periodic.Tick(probeEvery, f.step)
+	stopChecks := periodic.Tick(supersededEvery, s.CheckSuperseded)
 	s.stopFallback = func() {
 		stop()
 		stopChecks()

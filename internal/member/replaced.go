@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/periodic"
 )
 
 // A controller is replaced when a quorum no longer lists its etcd member: the member was
@@ -43,7 +44,7 @@ func (s *Membership) startUnlessReplaced(ctx context.Context) (*kv.EtcdServer, e
 	}
 	waiting, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stop := every(replacedEvery, func(ctx context.Context) {
+	stop := periodic.Tick(replacedEvery, func(ctx context.Context) {
 		if s.replaced(ctx, atoll.RequestTimeout) {
 			cancel(errReplaced)
 		}

@@ -1,3 +1,3 @@
 // Package periodic runs a server's background jobs, logs their failures, and lists those that keep failing.
-// A loop that cannot fail needs only retry.Every.
+// A loop that cannot fail needs only Tick or retry.Every.
 package periodic

@@ -133,3 +133,18 @@ func Start(ctx context.Context, loops ...func(context.Context)) (stop func() err
 		return nil
 	}
 }
+
+// Tick calls fn after each period until stop is called, which waits for it and may be called again.
+func Tick(period time.Duration, fn func(context.Context)) (stop func()) {
+	end := Start(context.Background(), Loop(period, fn))
+	return func() { _ = end() }
+}
+
+// Loop returns a loop for Start that calls fn after each period.
+func Loop(period time.Duration, fn func(context.Context)) func(context.Context) {
+	return func(ctx context.Context) {
+		for range retry.Every(ctx, period) {
+			fn(ctx)
+		}
+	}
+}

@@ -14,9 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/qos"
-	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/settings"
-	"sync"
 )
 
 // A medium may have a quota, and a user one for all media that are theirs. What
@@ -170,14 +168,9 @@ func (a *Account) over(live int64) (left int64, full error) {
 
 // Run counts what open media take, until ctx ends.
 func (s *Service) Run(ctx context.Context, jobs *periodic.Runner) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() {
-		jobs.Every(ctx, tallyEvery, periodic.Job{Name: "count the use of quotas", Timeout: time.Minute, Run: s.UpdateAll})
-	})
-	for range retry.Every(ctx, dbEvery) {
-		s.tellDatabases()
-	}
+	stop := periodic.Tick(dbEvery, func(context.Context) { s.tellDatabases() })
+	defer stop()
+	jobs.Every(ctx, tallyEvery, periodic.Job{Name: "count the use of quotas", Timeout: time.Minute, Run: s.UpdateAll})
 }
 
 // tellDatabases says to open databases whether their quotas are used up. They cannot

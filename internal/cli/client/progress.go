@@ -1,13 +1,15 @@
 package client
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/atollstore/atoll/internal/periodic"
 )
 
 // Progress shows how far a long task is, on standard error: a bar with rate and
@@ -20,14 +22,13 @@ type Progress struct {
 	off   bool
 	start time.Time
 	done  atomic.Int64
-	stop  chan struct{}
-	wg    sync.WaitGroup
+	stop  func()
 	ended bool
 }
 
 // NewProgress starts showing progress of a task of total bytes (0 = unknown).
 func (a *App) NewProgress(name string, total int64) *Progress {
-	p := &Progress{w: a.Err, name: name, start: time.Now(), stop: make(chan struct{}),
+	p := &Progress{w: a.Err, name: name, start: time.Now(),
 		tty: IsTerminal(a.Err) && os.Getenv("TERM") != "dumb", off: a.Quiet || a.noProgress}
 	p.Total.Store(total)
 	if p.off {
@@ -37,18 +38,7 @@ func (a *App) NewProgress(name string, total int64) *Progress {
 	if p.tty {
 		every = 100 * time.Millisecond
 	}
-	p.wg.Go(func() {
-		t := time.NewTicker(every)
-		defer t.Stop()
-		for {
-			select {
-			case <-t.C:
-				p.draw(false)
-			case <-p.stop:
-				return
-			}
-		}
-	})
+	p.stop = periodic.Tick(every, func(context.Context) { p.draw(false) })
 	return p
 }
 
@@ -70,8 +60,7 @@ func (p *Progress) End(err error) {
 		return
 	}
 	p.ended = true
-	close(p.stop)
-	p.wg.Wait()
+	p.stop()
 	if done := p.done.Load(); done > 0 && (err == nil || done < p.Total.Load()) {
 		p.draw(true)
 	} else if p.tty {
