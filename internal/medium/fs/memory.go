@@ -5,6 +5,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/medium/pebblefs"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // inodeBytes is about how much memory an inode takes.
@@ -59,14 +60,7 @@ func (f *FS) giveMemory() {
 
 // trimmer gives back inodes that others need, also when the file system is idle.
 func (f *FS) trimmer() {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-f.ctx.Done():
-			return
-		case <-tick.C:
-			f.inodes.trim()
-		}
+	for range retry.Every(f.ctx, time.Second) {
+		f.inodes.trim()
 	}
 }
