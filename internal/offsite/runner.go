@@ -71,6 +71,7 @@ type Runner struct {
 	memory int64 // memory is the budget of each job.
 
 	deletions deletionLog
+	stale     []catalog.RemoteCopyKey // Only upkeep uses these records, which it has yet to refresh in this round.
 
 	// Only Run's goroutine uses these.
 	running   map[string]*job
@@ -117,7 +118,6 @@ func (r *Runner) Run(ctx context.Context) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(errTaken)
 	wg.Go(func() { r.lead(ctx) })
-	wg.Go(func() { r.followRules(ctx) })
 	wg.Go(func() { r.publish(ctx) })
 	wg.Go(func() { r.announceDeletions(ctx) })
 	ended := make(chan string)

@@ -14,7 +14,6 @@ import (
 )
 
 const (
-	leadEvery = time.Second
 	// refreshBatch is how many records the leader compares with their media in one pass.
 	refreshBatch = 20
 	// maxClockSkew is how far in the future a recorded time may be.
@@ -26,66 +25,17 @@ const (
 	keepBriefly = 10 * time.Minute
 )
 
-// lead does the leader's part until ctx ends. It is harmless if two servers both believe that they lead.
-func (r *Runner) lead(ctx context.Context) {
-	var stale []catalog.RemoteCopyKey // These records are not yet refreshed in this round.
-	for {
-		changed, st := r.cat.Changed(), r.cat.State()
-		var later <-chan time.Time
-		if len(st.Remotes)+len(st.RemoteCopies)+len(st.RemoteJobs) > 0 {
-			changed, later = nil, time.After(leadEvery)
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-			continue
-		case <-later:
-		}
-		if st = r.cat.State(); !r.opts.Leads() || st.Restored != nil {
-			continue
-		}
-		if len(stale) == 0 {
-			stale = slices.Collect(maps.Keys(st.RemoteCopies))
-		}
-		pass, done := context.WithTimeout(ctx, time.Minute)
-		err := errors.Join(r.startScheduled(pass, st), r.forgetJobs(pass, st, time.Now()))
-		err = errors.Join(err, r.startRetention(pass, st), r.startScrubs(pass, st, time.Now()))
-		for i := 0; i < refreshBatch && len(stale) > 0; i++ {
-			err, stale = errors.Join(err, r.refresh(pass, stale[0])), stale[1:]
-		}
-		done()
-		if err != nil && ctx.Err() == nil {
-			r.opts.Log.Warn("upkeep of remotes failed; retrying", "err", err)
-		}
+// upkeep forgets old jobs, starts retention and scrubs, and refreshes some records of copies.
+func (r *Runner) upkeep(ctx context.Context) error {
+	st := r.cat.State()
+	if len(r.stale) == 0 {
+		r.stale = slices.Collect(maps.Keys(st.RemoteCopies))
 	}
-}
-
-// startScheduled adds a job for each version that a schedule wants copied. While a medium's copy
-// runs, newer versions replace each other, so a slow store gets fewer copies and no backlog.
-// A group waits for all of the one before, or its media would skip different versions.
-func (r *Runner) startScheduled(ctx context.Context, st *catalog.State) error {
-	copying := copyingNow(st, func(catalog.RemoteJob) bool { return true })
-	running := map[[2]string]string{} // This maps a remote and a series to a group.
-	for _, j := range st.RemoteJobs {
-		if holdsUp(j) {
-			running[[2]string{j.Remote, j.Group.Series}] = j.Group.ID
-		}
+	err := errors.Join(r.forgetJobs(ctx, st, time.Now()), r.startRetention(ctx, st), r.startScrubs(ctx, st, time.Now()))
+	for i := 0; i < refreshBatch && len(r.stale) > 0; i++ {
+		err, r.stale = errors.Join(err, r.refresh(ctx, r.stale[0])), r.stale[1:]
 	}
-	for key, c := range st.RemoteCopies {
-		group := running[[2]string{key.Remote, c.WantedGroup.Series}]
-		if !c.Scheduled || c.Wanted == 0 || c.Trashed || copying[key] || group != "" && group != c.WantedGroup.ID {
-			continue
-		}
-		_, err := r.cat.AddRemoteJob(ctx, catalog.RemoteJob{
-			Kind: catalog.JobCopy, Remote: key.Remote, Medium: key.Medium, Name: c.Name, Version: c.Wanted, Scheduled: true,
-			Group: c.WantedGroup, Process: Primary(ctx, r.cat, key.Medium),
-		})
-		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
-			return err
-		}
-	}
-	return nil
+	return err
 }
 
 func (r *Runner) forgetJobs(ctx context.Context, st *catalog.State, now time.Time) error {

@@ -17,6 +17,7 @@ import (
 )
 
 const (
+	leadEvery = time.Second
 	// assignEvery is how often the leader compares the rules with the names of all media.
 	assignEvery = 15 * time.Second
 	// ruleLimit bounds the time in which a rule's versions are made and its jobs added.
@@ -29,39 +30,73 @@ const (
 	stuckAfter = 4
 )
 
-// followRules runs the rules that are due while this server leads, until ctx ends. They run
-// concurrently, so that an unavailable medium delays only its own rule.
-func (r *Runner) followRules(ctx context.Context) {
+// lead starts the copies of rules and remote schedules, and the upkeep, while this server leads. The tasks
+// run concurrently, so that an unavailable medium delays only its own rule, but none overlaps itself.
+// It is harmless if two servers both believe that they lead.
+func (r *Runner) lead(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	var running sync.Map
-	start := func(name string, work func(context.Context) error) {
+	start := func(name string, limit time.Duration, work func(context.Context) error) {
 		if _, busy := running.LoadOrStore(name, true); busy {
 			return
 		}
 		wg.Go(func() {
 			defer running.Delete(name)
-			limited, cancel := context.WithTimeout(ctx, ruleLimit)
+			limited, cancel := context.WithTimeout(ctx, limit)
 			defer cancel()
 			if err := work(limited); err != nil && ctx.Err() == nil {
-				r.opts.Log.Warn("rule of a remote not followed; retrying", "rule", name, "err", err)
+				r.opts.Log.Warn("periodic work for remotes failed; retrying", "what", name, "err", err)
 			}
 		})
 	}
 	var assigned time.Time
 	for range retry.Every(ctx, leadEvery) {
 		st := r.cat.State()
-		if len(st.Remotes) == 0 || !r.opts.Leads() || st.Restored != nil {
+		unused := len(st.Remotes)+len(st.RemoteCopies)+len(st.RemoteJobs) == 0
+		if unused || !r.opts.Leads() || st.Restored != nil {
 			continue
 		}
 		if time.Since(assigned) > assignEvery {
 			assigned = time.Now()
-			start("", func(ctx context.Context) error { return AssignRules(ctx, r.cat) })
+			start("assignment of rules", ruleLimit, func(ctx context.Context) error { return AssignRules(ctx, r.cat) })
 		}
 		for _, rule := range dueRules(st, time.Now()) {
-			start(rule.Name, func(ctx context.Context) error { return r.runRule(ctx, rule) })
+			start("rule "+rule.Name, ruleLimit, func(ctx context.Context) error { return r.runRule(ctx, rule) })
+		}
+		start("remote schedules", time.Minute, r.startScheduled)
+		start("upkeep", time.Minute, r.upkeep)
+	}
+}
+
+// startScheduled adds a job for each version that a schedule wants copied. While a medium's copy
+// runs, newer versions replace each other, so a slow store gets fewer copies and no backlog.
+// A group waits for all of the one before, or its media would skip different versions.
+func (r *Runner) startScheduled(ctx context.Context) error {
+	st := r.cat.State() // An earlier state might lack jobs of the previous call.
+	copying := copyingNow(st, func(catalog.RemoteJob) bool { return true })
+	running := map[[2]string]string{} // This maps a remote and a series to a group.
+	for _, j := range st.RemoteJobs {
+		if holdsUp(j) {
+			running[[2]string{j.Remote, j.Group.Series}] = j.Group.ID
 		}
 	}
+	for key, c := range st.RemoteCopies {
+		group := running[[2]string{key.Remote, c.WantedGroup.Series}]
+		wanted := c.Scheduled && c.Wanted != 0 && !c.Trashed
+		behindGroup := group != "" && group != c.WantedGroup.ID
+		if !wanted || copying[key] || behindGroup {
+			continue
+		}
+		_, err := r.cat.AddRemoteJob(ctx, catalog.RemoteJob{
+			Kind: catalog.JobCopy, Remote: key.Remote, Medium: key.Medium, Name: c.Name, Version: c.Wanted, Scheduled: true,
+			Group: c.WantedGroup, Process: Primary(ctx, r.cat, key.Medium),
+		})
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // holdsUp reports whether the next group of a job's series has to wait for the job.
