@@ -150,18 +150,14 @@ func (d *Device) Trim(ctx context.Context, off, n int64) error {
 
 // Flush makes durable every change that returned before.
 func (d *Device) Flush(ctx context.Context) error {
-	end, empty := d.log.End()
+	_, empty := d.log.end()
 	if empty {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, d.o.Timeout)
 	defer cancel()
 	return d.retry(ctx, func(l *link) error {
-		err := l.Flush(ctx)
-		if err == nil {
-			d.log.Trim(end) // This must happen before the call counts as returned (A4).
-		}
-		return err
+		return d.log.Flush(func() error { return l.Flush(ctx) })
 	})
 }
 
@@ -190,18 +186,10 @@ func (d *Device) apply(ctx context.Context, c Change) error {
 	if err := d.log.Admit(ctx, &c); err != nil {
 		return err
 	}
-	kept := false
-	err := d.retry(ctx, func(l *link) error {
-		err := l.send(ctx, c)
-		if kept = err == nil && !l.Shared; kept {
-			d.log.Keep(&c) // This must happen before the call counts as returned (A4).
-		}
-		return err
+	defer d.log.Release(&c)
+	return d.retry(ctx, func(l *link) error {
+		return d.log.Send(&c, l.Shared, func() error { return l.send(ctx, c) })
 	})
-	if !kept {
-		d.log.Drop(&c)
-	}
-	return err
 }
 
 // retry makes a call until it succeeds, fails in a way that another connection would not

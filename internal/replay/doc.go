@@ -11,6 +11,9 @@
 // Any error that another connection might not have ends the connection. The next one
 // replays the log and is then given to the requests that wait.
 //
+// An NBD gateway uses the Log without the Device. It answers for the writes of all clients, and
+// disconnects its own where a Device, whose user cannot reconnect, must wait or repeat a write.
+//
 // # Invariants
 //
 //   - A1: the log holds every acknowledged write that no flush has covered, and writes that

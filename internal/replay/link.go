@@ -197,7 +197,7 @@ func (d *Device) catchUp(r *reconnection, l *link) (replayed int, err error) {
 		l.sent.Add(1)
 		return d.finish(l, request(ctx))
 	}
-	_, empty := d.log.End()
+	_, empty := d.log.end()
 	r.overtaken = !empty && (r.overtaken || l.Epoch != 0 && !l.Sole)
 	intact := l.Since != 0 && l.Since <= r.epoch && r.epoch <= l.Epoch
 	if !intact {
@@ -215,8 +215,7 @@ func (d *Device) catchUp(r *reconnection, l *link) (replayed int, err error) {
 	r.epoch = l.Epoch
 	mustEmpty := r.overtaken || l.Shared && !empty
 	if mustEmpty || l.Sole && !intact { // The flush also tells the primary that the replay is over.
-		if err := call(l.Flush); err == nil {
-			d.log.Clear()
+		if err := d.log.Flush(func() error { return call(l.Flush) }); err == nil {
 			r.overtaken = false
 		} else if mustEmpty || !final(err) {
 			return 0, err

@@ -36,6 +36,7 @@ const (
 // Change is a request that modifies a range.
 type Change struct {
 	Kind   Kind
+	kept   bool // The log has taken the change over.
 	Off, N int64
 	// Data of a write lies in Buf, which the log retains. If Buf is nil, the log makes a copy,
 	// of at most 8 MiB.
@@ -104,7 +105,7 @@ func NewLog(m Memory) *Log {
 
 // Admit waits until a change overlaps no running one and fits; a single change always fits.
 // While the log is full and cannot be flushed, it returns the flush's error. After success the
-// caller sends the change and calls Keep or Drop.
+// caller may try Send until it succeeds, and must call Release.
 func (l *Log) Admit(ctx context.Context, c *Change) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -128,8 +129,15 @@ func (l *Log) Admit(ctx context.Context, c *Change) error {
 	}
 }
 
-// Keep appends an admitted change.
-func (l *Log) Keep(c *Change) {
+// Send makes an admitted change by send, and keeps it if that succeeds. With fua it is a Flush instead, because a
+// volume implements FUA by a flush. A connection's call counts as returned only once Send or Flush has (A4).
+func (l *Log) Send(c *Change, fua bool, send func() error) error {
+	if fua {
+		return l.Flush(send)
+	}
+	if err := send(); err != nil {
+		return err
+	}
 	kept := *c
 	if c.Buf != nil {
 		c.Buf.Retain()
@@ -141,12 +149,16 @@ func (l *Log) Keep(c *Change) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.leave(c)
-	l.mu.changes = append(l.mu.changes, kept)
+	l.mu.changes, c.kept = append(l.mu.changes, kept), true
 	notify(l.dirty)
+	return nil
 }
 
-// Drop forgets an admitted change.
-func (l *Log) Drop(c *Change) {
+// Release forgets an admitted change, unless Send has kept it.
+func (l *Log) Release(c *Change) {
+	if c.kept {
+		return
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.leave(c)
@@ -166,19 +178,23 @@ func (l *Log) hold(n int64) {
 	l.memory.Set(l.mu.held)
 }
 
-// End returns the position behind the last change, and whether the log is empty.
-func (l *Log) End() (end uint64, empty bool) {
+// end returns the position behind the last change, and whether the log is empty.
+func (l *Log) end() (end uint64, empty bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.trimmed + uint64(len(l.mu.changes)), len(l.mu.changes) == 0
 }
 
-// Trim removes the changes before a position.
-func (l *Log) Trim(end uint64) {
+// Flush calls flush and, if that succeeds, removes the changes that were acknowledged before.
+func (l *Log) Flush(flush func() error) error {
+	end, _ := l.end()
+	if err := flush(); err != nil {
+		return err
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if end <= l.mu.trimmed {
-		return
+		return nil
 	}
 	n := int(end - l.mu.trimmed)
 	for _, c := range l.mu.changes[:n] {
@@ -189,15 +205,13 @@ func (l *Log) Trim(end uint64) {
 	}
 	l.mu.changes, l.mu.trimmed, l.mu.flushErr = slices.Delete(l.mu.changes, 0, n), end, nil
 	l.mu.wake()
+	return nil
 }
 
 // Clear removes all changes.
-func (l *Log) Clear() {
-	end, _ := l.End()
-	l.Trim(end)
-}
+func (l *Log) Clear() { _ = l.Flush(func() error { return nil }) }
 
-// FlushInBackground keeps the log short until done is closed. flush is expected to call Trim.
+// FlushInBackground keeps the log short until done is closed. flush is expected to call Flush.
 func (l *Log) FlushInBackground(done <-chan struct{}, flush func() error) {
 	defer l.setFlushErr(fmt.Errorf("flush the replay log: %w", atoll.ErrUnreachable))
 	for {
@@ -213,7 +227,7 @@ func (l *Log) FlushInBackground(done <-chan struct{}, flush func() error) {
 			return
 		}
 		var err error
-		if _, empty := l.End(); !empty {
+		if _, empty := l.end(); !empty {
 			err = flush()
 		}
 		if l.setFlushErr(err); err != nil {

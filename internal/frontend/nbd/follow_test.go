@@ -7,6 +7,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
+	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/servertest"
@@ -118,4 +120,24 @@ func testFailoverDeviceRetries(t *testing.T) {
 			t.Errorf("flush: %v; disconnected: %t", err, f.Lost.Load())
 		}
 	})
+}
+
+// nullDevice accepts every write and flush.
+type nullDevice struct{ nbd.Device }
+
+func (nullDevice) Write(context.Context, *host.Buffer, []byte, int64, bool) error { return nil }
+func (nullDevice) Flush(context.Context) error                                    { return nil }
+
+func TestLocalWriteDoesNotAllocate(t *testing.T) {
+	var f nbdfront.FailoverDevice
+	f.At.Store(&nbdfront.Target{Device: nullDevice{}})
+	ctx, p := t.Context(), make([]byte, atoll.BlockSize)
+	allocs := testing.AllocsPerRun(1000, func() {
+		if f.Write(ctx, nil, p, 0, false) != nil || f.Flush(ctx) != nil {
+			t.Fatal("a call failed")
+		}
+	})
+	if allocs != 0 {
+		t.Errorf("a write and a flush allocate %v times", allocs)
+	}
 }

@@ -175,7 +175,7 @@ func (f *FailoverDevice) catchUp(ctx context.Context, at, last *Target) error {
 
 // apply makes the change c by a call, and keeps it until it is flushed.
 func (f *FailoverDevice) apply(ctx context.Context, c replay.Change, fua bool, call func(*Target) error) error {
-	var pending *replay.Change // This is set while the change is admitted but neither kept nor dropped.
+	var pending *replay.Change // This is set once the change is admitted.
 	remote := false
 	err := f.change(ctx, func(at *Target) error {
 		if pending != nil || !at.replays || at.primary == nil && f.remoteChanges.Load() == 0 { // There is no retry to wait for.
@@ -193,18 +193,10 @@ func (f *FailoverDevice) apply(ctx context.Context, c replay.Change, fua bool, c
 		if !at.replays || at.primary == nil || f.durable(at) {
 			return call(at)
 		}
-		end, _ := f.log.End()
-		err := call(at)
-		if err == nil && fua { // A volume implements FUA by a flush.
-			f.log.Trim(end)
-		} else if err == nil {
-			f.log.Keep(pending)
-			pending = nil
-		}
-		return err
+		return f.log.Send(pending, fua, func() error { return call(at) })
 	})
 	if pending != nil {
-		f.log.Drop(pending)
+		f.log.Release(pending)
 	}
 	if remote {
 		f.remoteChanges.Add(-1)
@@ -217,12 +209,7 @@ func (f *FailoverDevice) flushAt(ctx context.Context, at *Target) error {
 	if !at.replays {
 		return at.Flush(ctx)
 	}
-	end, _ := f.log.End()
-	err := at.Flush(ctx)
-	if err == nil {
-		f.log.Trim(end)
-	}
-	return err
+	return f.log.Flush(func() error { return at.Flush(ctx) })
 }
 
 // deviceWriter is a device as a replay.Writer.
