@@ -188,13 +188,13 @@ func tokenOf(r *http.Request) string {
 }
 
 // serveCode gives root a code.
-func (s *sessions) serveCode(w http.ResponseWriter, r *http.Request) {
+func (s *sessions) serveCode(w http.ResponseWriter, r *http.Request, useTLS bool) {
 	if !CallerOf(r.Context()).Root {
 		WriteError(w, http.StatusForbidden, fmt.Errorf("only root can request a console login code; log in with name and password: %w", atoll.ErrDenied))
 		return
 	}
 	code, end := s.newCode(CallerOf(r.Context()).Grant)
-	answerJSON(w, map[string]any{"code": code, "expires": end})
+	answerJSON(w, LoginCode{Code: code, Expires: end, TLS: useTLS})
 }
 
 // serveLogin opens a session, by a code or by name and password.
@@ -246,17 +246,20 @@ func answerJSON(w http.ResponseWriter, v any) {
 	_ = json.NewEncoder(w).Encode(v) // the client may have gone
 }
 
-// ConsoleCode asks for a code with which a browser may log in as root, and tells when
-// it ends. Only root may.
-func (c *Client) ConsoleCode(ctx context.Context) (code string, end time.Time, err error) {
+// LoginCode lets a browser log in as root, once.
+type LoginCode struct {
+	Code    string    `json:"code"`
+	Expires time.Time `json:"expires"`
+	// TLS says that the console needs https. Servers up to 0.3.0 never set it.
+	TLS bool `json:"tls,omitempty"`
+}
+
+// ConsoleCode asks for a login code. Only root may.
+func (c *Client) ConsoleCode(ctx context.Context) (code LoginCode, err error) {
 	resp, err := c.Do(ctx, http.MethodPost, CodePath, nil, nil, 0)
 	if err != nil {
-		return "", time.Time{}, err
+		return code, err
 	}
-	var out struct {
-		Code    string
-		Expires time.Time
-	}
-	err = errors.Join(json.NewDecoder(resp.Body).Decode(&out), resp.Body.Close())
-	return out.Code, out.Expires, err
+	err = errors.Join(json.NewDecoder(resp.Body).Decode(&code), resp.Body.Close())
+	return code, err
 }

@@ -86,6 +86,15 @@ func login(t *testing.T, base, body string) (status int, token string, cookies [
 	return resp.StatusCode, out.Token, resp.Cookies()
 }
 
+func TestLoginCodeReportsTLS(t *testing.T) {
+	for _, useTLS := range []bool{false, true} {
+		_, _, c := serve(t, Options{Backend: &userBackend{}, Token: "secret", TLS: useTLS})
+		if code, err := c.ConsoleCode(t.Context()); err != nil || code.TLS != useTLS {
+			t.Errorf("TLS is %t, want %t: %v", code.TLS, useTLS, err)
+		}
+	}
+}
+
 // A browser logs in by a code of root, once, or as a user; its token is good for calls
 // until the user is gone or has another password, and its cookie for looking at files.
 func TestConsole(t *testing.T) {
@@ -108,7 +117,8 @@ func TestConsole(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer local.Close()
-	code, end, err := local.ConsoleCode(t.Context())
+	issued, err := local.ConsoleCode(t.Context())
+	code, end := issued.Code, issued.Expires
 	if err != nil || time.Until(end) > codeLife {
 		t.Fatalf("code %q until %v: %v", code, end, err)
 	}
@@ -131,7 +141,7 @@ func TestConsole(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer alice.Close()
-	if _, _, err := alice.ConsoleCode(t.Context()); !errors.Is(err, atoll.ErrDenied) {
+	if _, err := alice.ConsoleCode(t.Context()); !errors.Is(err, atoll.ErrDenied) {
 		t.Errorf("a user got a code of root's: %v", err)
 	}
 	if len(cookies) != 1 || cookies[0].Path != "/fs/" || !cookies[0].HttpOnly || cookies[0].SameSite != http.SameSiteStrictMode {

@@ -92,6 +92,8 @@ type Options struct {
 	Console http.Handler // the console's page and what it consists of, for anybody; nil for none
 	Log     *slog.Logger
 
+	// TLS says that the handler for TCP is served over TLS.
+	TLS bool
 	// Cluster is the cluster's ID, by which clients recognize its servers.
 	Cluster string
 	// PeerGrant, if set, returns the grant of a bearer token that is root's at another server, or nil.
@@ -132,7 +134,7 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 	serveProfiles(mux)
 	private, public := http.NewServeMux(), http.NewServeMux()
 	in := newSessions(o.Backend, o.Backend.Healthy)
-	mux.HandleFunc("POST "+CodePath, in.serveCode)
+	mux.HandleFunc("POST "+CodePath, func(w http.ResponseWriter, r *http.Request) { in.serveCode(w, r, o.TLS) })
 	private.Handle("/", identify(o, in, true, mux))
 	known := identify(o, in, false, http.NewCrossOriginProtection().Handler(mux))
 	public.Handle("/", known)

@@ -45,7 +45,7 @@ name and password.`,
 // ConsoleURL returns an address that opens the console of the client's server as root,
 // once, and when it ends. Only root gets one.
 func ConsoleURL(ctx context.Context, c *api.Client) (url string, end time.Time, err error) {
-	code, end, err := c.ConsoleCode(ctx)
+	code, err := c.ConsoleCode(ctx)
 	if err != nil {
 		return "", end, err
 	}
@@ -58,12 +58,12 @@ func ConsoleURL(ctx context.Context, c *api.Client) (url string, end time.Time, 
 			continue
 		}
 		scheme := "https"
-		if host, _, err := net.SplitHostPort(p.Api); err == nil {
+		if host, _, err := net.SplitHostPort(p.Api); err == nil && !code.TLS {
 			if ip, err := netip.ParseAddr(host); host == "localhost" || err == nil && ip.IsLoopback() {
 				scheme = "http"
 			}
 		}
-		return scheme + "://" + p.Api + "/#login=" + code, end, nil
+		return scheme + "://" + p.Api + "/#login=" + code.Code, code.Expires, nil
 	}
 	return "", end, fmt.Errorf("the server did not report its address: %w", atoll.ErrUnavailable)
 }

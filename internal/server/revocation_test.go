@@ -135,7 +135,8 @@ func testAccessEnds(t *testing.T) {
 
 	t.Run("removal", func(t *testing.T) {
 		u := connectUser(t, primary, gateway, &atollv1.CreateUserRequest{Name: "gone", Admin: true})
-		code, _, err := u.api.ConsoleCode(ctx)
+		issued, err := u.api.ConsoleCode(ctx)
+		code := issued.Code
 		noError(t, err)
 		body := fmt.Sprintf(`{"code":%q}`, code)
 		reply, err := u.api.Do(ctx, "POST", "/console/login", nil, strings.NewReader(body), int64(len(body)))
