@@ -4,13 +4,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/host"
 )
@@ -27,8 +25,8 @@ func hostFindings() []*atollv1.Finding {
 
 // mountFinding tells whether this user can mount file systems.
 func mountFinding(device string) *atollv1.Finding {
-	if err := host.ExplainFUSE(device); err != nil {
-		cause, fix, _ := strings.Cut(strings.TrimSuffix(err.Error(), ": "+atoll.ErrUnsupported.Error()), "; ")
+	cause, fix := host.DiagnoseFUSE(device)
+	if cause != "" {
 		return &atollv1.Finding{Level: "warn", What: "mount: " + cause, Fix: fix + `; "atoll cp" and WebDAV need no mount`}
 	}
 	_, errNew := exec.LookPath("fusermount3")

@@ -17,6 +17,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
 	machine "github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/value"
@@ -316,7 +317,7 @@ func (s *Service) survive(conn io.Closer) {
 	if p == nil {
 		return
 	}
-	if text, ok := p.(string); ok && strings.HasPrefix(text, "assertion") {
+	if _, ok := p.(atoll.AssertionError); ok {
 		panic(p)
 	}
 	s.log.Error("internal error in a call; please report it", "err", p, "stack", string(debug.Stack()))

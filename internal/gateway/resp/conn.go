@@ -5,7 +5,6 @@ import (
 	"errors"
 	"runtime/debug"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -265,7 +264,7 @@ func (c *conn) survive() {
 	if p == nil {
 		return
 	}
-	if text, ok := p.(string); ok && strings.HasPrefix(text, "assertion") {
+	if _, ok := p.(atoll.AssertionError); ok {
 		panic(p)
 	}
 	failure := c.l.spoil()
