@@ -20,9 +20,6 @@ import (
 //	  announced   the receiver has accepted its beginning
 const keyAlerts = root + "alerts"
 
-// LevelWebhook is the level from which a cluster can have a webhook, which older servers would ignore and drop.
-const LevelWebhook = 7
-
 // MaxAlerts is how many alerts an AlertLog holds.
 const MaxAlerts = 100
 

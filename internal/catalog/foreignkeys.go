@@ -12,10 +12,6 @@ import (
 	"github.com/atollstore/atoll/internal/crypt"
 )
 
-// LevelForeignKeys is the level from which an access key can have the ID and secret that another S3 server
-// gave it. Older servers would not find such a key.
-const LevelForeignKeys = 7
-
 const (
 	minAccessKeyID  = 3
 	minAccessSecret = 8

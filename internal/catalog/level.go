@@ -14,90 +14,60 @@ import (
 // The cluster has a level, too, which only rises: what it does not cover yet is not
 // written. So servers of two releases run side by side while a cluster is upgraded one
 // by one, and a release can be taken back until the upgrade is finalized.
-//
-//	1  the first
-//	2  file systems of format 2, long strings of databases in pieces
-//	3  hash fields that expire: databases of format 5
-//	4  packed hashes and sets: databases of format 6
-//	5  encrypted media; mirrors; users that are limited to a directory
-//	6  rules for copies to remotes; disk classes; e-mail addresses as user names;
-//	   buckets, which are file systems of format 3, and access keys
-//	7  split copysets; a minimum of replicas; ranges of abandoned segments in heads; grants and viewers;
-//	   exclusive volumes and mounts; access keys on standby; options of rules; clones that share data in stores;
-//	   segment tables with deltas; a webhook; imported access keys; short probes
 const Level = 7
 
-// LevelFieldExpiry is the level from which hash fields can expire.
-const LevelFieldExpiry = 3
+// These are the levels from which features can be used; docs/admin/upgrades.md lists them for operators.
+// Most are compared with Cluster.Level, because older servers would misread, ignore or drop what the feature stores.
+// Those marked "Process" are compared with Process.Level, so they work before finalizing.
+//
+// Four features have no level. A process announces Process.FollowsSwaps from 0.2.0, and Process.BindsKeys and
+// Process.Probes from 0.3.0. A Redis gateway asks each primary whether it shares links (gateway/resp/muxdial.go).
+const (
+	// Release 0.1.0 has level 2.
 
-// LevelPacked is the level from which small hashes and sets are packed.
-const LevelPacked = 4
+	LevelEngineFormats = 2 // File systems have format 2, and databases store long strings in pieces.
 
-// LevelEncryption is the level from which media can be encrypted.
-const LevelEncryption = 5
+	// Release 0.2.0 has level 5.
 
-// LevelMirrors is the level from which a medium can be a mirror, which older servers
-// would let clients change.
-const LevelMirrors = 5
+	LevelFieldExpiry   = 3 // Hash fields can expire: databases of format 5.
+	LevelPacked        = 4 // Small hashes and sets are packed: databases of format 6.
+	LevelEncryption    = 5 // Media can be encrypted.
+	LevelMirrors       = 5 // A medium can be a mirror, which older servers would let clients change.
+	LevelRemotes       = 5 // A cluster can have remotes; an older leader would delete versions that await a copy.
+	LevelUserDirectory = 5 // A user can be limited to a directory.
 
-// LevelUserDirectory is the level from which a user can be limited to a directory, which
-// older servers would ignore.
-const LevelUserDirectory = 5
+	// Release 0.3.0 has level 6.
 
-// LevelRules is the level from which a cluster can have rules for copies to remotes, which an
-// older leader would not follow.
-const LevelRules = 6
+	LevelClasses       = 6 // Nodes and media can have disk classes.
+	LevelEmailNames    = 6 // A user's name can be an e-mail address.
+	LevelReadLeases    = 6 // Mounts get read leases, for which an older successor would not wait.
+	LevelRules         = 6 // Remotes have rules, groups, scrubs, and restores of earlier versions or with holes.
+	LevelS3            = 6 // A cluster can have access keys and buckets: file systems of format 3.
+	LevelS3Options     = 6 // A store can have a profile, a proxy or virtual-host style, and be purged.
+	LevelFencing       = 6 // Process: its gateway can be fenced.
+	LevelFollowClients = 6 // Process: its media follow their clients.
+	LevelMaintenance   = 6 // Process: as the leader, it postpones repair during maintenance.
 
-// LevelClasses is the level from which nodes and media can be given disk classes, which older
-// servers would ignore and drop.
-const LevelClasses = 6
+	// The next release has level 7.
 
-// LevelGrants is the level from which users can have grants or be viewers, which older servers would ignore and drop.
-const LevelGrants = 7
-
-// LevelS3 is the level from which a cluster can have buckets and access keys.
-const LevelS3 = 6
-
-// LevelSplitCopysets is the level from which a copyset can be split.
-const LevelSplitCopysets = 7
-
-// LevelTableDeltas is the level from which a segment table has deltas, and lists the targets of its remaps.
-const LevelTableDeltas = 7
-
-// LevelQuiet is the level from which idle servers send short probes and do not repeat reports. Older servers would not
-// answer the former, and rely on the latter to wake their loops.
-const LevelQuiet = 7
-
-// LevelRoster is the level from which disks and logs list the cluster's nodes. A restored catalog awaits those that it
-// does not know, in records that an older server could not take over.
-const LevelRoster = 7
-
-// LevelMinReplicas is the level from which writes can require a minimum of replicas, which older
-// servers would ignore.
-const LevelMinReplicas = 7
-
-// LevelRuleOptions is the level from which a rule can have RuleOptions, which older servers would drop.
-const LevelRuleOptions = 7
-
-// LevelExclusive is the level from which a volume or a mount can be exclusive, which older servers would ignore.
-const LevelExclusive = 7
-
-// LevelAbandonedRanges is the level from which a head can have ranges of abandoned segments, which older
-// servers would drop.
-const LevelAbandonedRanges = 7
-
-// LevelWeakParent is the level from which DefectWeakParent is recorded, which older servers would never clear.
-const LevelWeakParent = 7
-
-// LevelStandbyKeys is the level from which a mirror brings access keys, which older servers would accept before its promotion.
-const LevelStandbyKeys = 7
-
-// LevelLostMedia is the level from which DefectLost is recorded, which older servers would never clear.
-const LevelLostMedia = 7
-
-// LevelSharedClones is the level from which clones share data in stores and restores. Older servers would
-// take a clone's copies for its parent's.
-const LevelSharedClones = 7
+	LevelAbandonedRanges = 7 // A head can have ranges of abandoned segments.
+	LevelACLs            = 7 // A bucket can have an ACL and a public access block.
+	LevelExclusive       = 7 // A volume or a mount can be exclusive.
+	LevelForeignKeys     = 7 // An access key can have the ID and secret that another S3 server issued.
+	LevelGrants          = 7 // Users can have grants or be viewers.
+	LevelLostMedia       = 7 // DefectLost is recorded, which older servers would never clear.
+	LevelMinReplicas     = 7 // Writes can require a minimum of replicas.
+	LevelQuiet           = 7 // Idle servers shorten probes and repeat no reports; older servers need both in full.
+	LevelRoster          = 7 // Disks and logs list the cluster's nodes, and a restored catalog awaits unknown ones.
+	LevelRuleOptions     = 7 // A rule can have RuleOptions.
+	LevelSharedClones    = 7 // Clones share data in stores; older servers would take their copies for the parent's.
+	LevelSplitCopysets   = 7 // A copyset can be split.
+	LevelStandbyKeys     = 7 // A mirror brings access keys, which older servers would accept before its promotion.
+	LevelTableDeltas     = 7 // A segment table has deltas, and lists the targets of its remaps.
+	LevelWeakParent      = 7 // DefectWeakParent is recorded, which older servers would never clear.
+	LevelWebhook         = 7 // A cluster can have a webhook.
+	LevelLocate          = 7 // Process: it gives gateways the locations of data.
+)
 
 // LevelPages is the newest level that has changed what the pages of a medium other than a bucket can hold. Copies and
 // mirrors ask no more of the cluster that receives them.

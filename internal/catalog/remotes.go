@@ -19,14 +19,6 @@ const (
 	remoteJobPrefix  = remotesPrefix + "job/"
 )
 
-// LevelRemotes is the level from which a cluster can have remotes. An older leader would delete
-// the versions that wait to be copied.
-const LevelRemotes = 5
-
-// LevelS3Options is the level from which a store can have a profile, a proxy or virtual-host style,
-// and be purged. An older server would ignore these options.
-const LevelS3Options = 6
-
 // MaxRemotes is how many remotes a cluster can have.
 const MaxRemotes = 64
 

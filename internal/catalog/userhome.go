@@ -2,9 +2,6 @@ package catalog
 
 import "strings"
 
-// LevelEmailNames is the format level from which a user's name may be an e-mail address.
-const LevelEmailNames = 6
-
 // atInHome stands for "@" in the name of a user's home, because in a path "@" begins a version.
 const atInHome = "_at_"
 

@@ -22,9 +22,6 @@ const (
 	maxDepartures = 3
 	forgetDelays  = 360
 	holdDelays    = 60
-
-	// followLevel is the format level of the first release that follows clients.
-	followLevel = 6
 )
 
 // Demand is one sample of a medium's requests.
@@ -102,7 +99,7 @@ func FollowTarget(st *catalog.State, here atoll.UUID, member string, rec catalog
 		}
 	}
 	hasKey := !rec.Encrypted() || slices.Contains(to.Keys, rec.Key.KeyID())
-	capable := hasKey && to.Level >= followLevel && slices.Contains(to.Roles, gatewayRole)
+	capable := hasKey && to.Level >= catalog.LevelFollowClients && slices.Contains(to.Roles, gatewayRole)
 	return to, capable && to.ID != here && !leaving(st, to) && healthy(st, to) && healthy(st, st.Processes[here])
 }
 

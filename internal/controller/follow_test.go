@@ -88,7 +88,7 @@ func TestFollowTarget(t *testing.T) {
 	} {
 		p := pair{
 			here:  catalog.Process{ID: atoll.UUID{1}, Member: "a", Probes: true},
-			there: catalog.Process{ID: atoll.UUID{2}, Member: "b", Probes: true, Wire: "b:1", Level: followLevel, Roles: []string{gatewayRole}},
+			there: catalog.Process{ID: atoll.UUID{2}, Member: "b", Probes: true, Wire: "b:1", Level: catalog.LevelFollowClients, Roles: []string{gatewayRole}},
 			disk:  catalog.Node{Process: atoll.UUID{2}, Up: true, State: catalog.NodeActive},
 		}
 		change(&p)

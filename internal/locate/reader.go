@@ -12,8 +12,6 @@ const (
 	// MinBytes is the size from which a read is worth locating. The primary's cache keeps smaller ones.
 	MinBytes = 256 << 10
 
-	// level is the format level from which servers know the protocol.
-	level = 7
 	// maxSkips bounds how many reads are forwarded without asking after a run of failures.
 	maxSkips = 16
 	// fetchWait bounds the read of a piece from nodes that are busy. Silent ones are given up sooner.
@@ -32,7 +30,7 @@ type Reader struct {
 
 // Reader returns nil if the primary's release is too old.
 func (c *Client) Reader(primary catalog.Process, dial Dialer) *Reader {
-	if primary.Level < level {
+	if primary.Level < catalog.LevelLocate {
 		return nil
 	}
 	return &Reader{client: c, process: primary.ID, dial: dial}

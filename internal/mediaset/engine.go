@@ -115,15 +115,14 @@ func (v *Set) dropFailed(i *EngineSlot, id atoll.MediumID) {
 // openEngine opens the file system or database in a volume.
 func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Medium, i *EngineSlot) (Engine, error) {
 	log := v.log.With("medium", rec.ID)
-	older := v.cat.State().Cluster.Level < 2
+	older := v.cat.State().Cluster.Level < catalog.LevelEngineFormats
 	switch rec.Kind {
 	case catalog.KindFS:
 		f, err := fs.Open(ctx, vol, fs.Options{
 			Memory: v.files, Log: log, Older: older, ServesFor: i.servesFor, Stopping: v.stopping,
 			Medium: uint64(rec.ID), Epoch: uint64(i.epoch), Version: i.version, Restored: i.restored,
 			UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), // Otherwise a server that is not root could not write to its own mount.
-			// An older successor would not wait for read leases.
-			ReadLeases: func() bool { return v.cat.State().Cluster.Level >= catalog.LevelRules },
+			ReadLeases: func() bool { return v.cat.State().Cluster.Level >= catalog.LevelReadLeases },
 			Space: func() (total, free int64) {
 				if i.quota == nil {
 					return v.capacity(rec.Policy)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/health"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/web"
@@ -49,12 +50,9 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 	return nil
 }
 
-// fencingLevel is the format level of the first release whose gateways can be fenced.
-const fencingLevel = 6
-
 func (s *Server) allFence() bool {
 	for _, p := range s.cat.State().Processes {
-		if p.Level < fencingLevel {
+		if p.Level < catalog.LevelFencing {
 			return false
 		}
 	}

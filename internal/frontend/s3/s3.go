@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/frontend"
 	gateway "github.com/atollstore/atoll/internal/gateway/s3"
@@ -24,9 +25,6 @@ import (
 
 // ALPN names the S3 gateway among servers. The protocol is HTTP/1.1.
 const ALPN = "atoll-s3/1"
-
-// levelACLs is the format level from which every server keeps a bucket's ACL and public access block.
-const levelACLs = 7
 
 const (
 	maxHeaderBytes = 64 << 10
@@ -80,7 +78,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		Backend: backend{f}, Domains: f.cfg.Domains, Memory: env.Memory.Share(budget.HTTP), Log: env.Log,
 		Healthy: f.cfg.Healthy, Locations: env.Locations, MinReplicaRead: env.MinReplicaRead,
 		CheckACLLevel: func() error {
-			return env.Catalog.State().RequireLevel(levelACLs, "a bucket's ACL or public access block", atoll.ErrUnsupported)
+			return env.Catalog.State().RequireLevel(catalog.LevelACLs, "a bucket's ACL or public access block", atoll.ErrUnsupported)
 		},
 	})
 	var public *listen.Listener
