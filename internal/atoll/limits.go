@@ -34,11 +34,6 @@ const (
 
 // Times of the protocol.
 const (
-	// LeaseTTL is how long an owner's lease lives without renewal.
-	LeaseTTL = 3 * time.Second
-	// LeaseUse is how long after its last renewal, by its own clock, an owner
-	// may still serve: 0.7 of the TTL.
-	LeaseUse = LeaseTTL * 7 / 10
 	// FenceWait is how long a recovering owner waits for every copy to answer.
 	FenceWait = 2 * time.Second
 	// RequestTimeout is the longest that a request to a node may take.

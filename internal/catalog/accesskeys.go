@@ -46,10 +46,6 @@ const (
 // MaxKeyPrefix is the length of the longest key of an object.
 const MaxKeyPrefix = 1024
 
-// S3CacheTime is how long a server may use an access key or a bucket's record, counted from before it
-// read them. Whoever withdraws a permission waits that long before reporting success.
-const S3CacheTime = 200 * time.Millisecond
-
 // AccessKey lets an S3 client act as a user. A signature is checked with the secret itself, so
 // that cannot be stored as a hash.
 type AccessKey struct {

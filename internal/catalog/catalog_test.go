@@ -456,7 +456,7 @@ func TestSessionLost(t *testing.T) {
 		for sa.Valid() {
 			time.Sleep(time.Millisecond)
 		}
-		if took := time.Since(start); took > atoll.LeaseUse || took < atoll.LeaseUse-renewEvery {
+		if took := time.Since(start); took > atoll.LeaseUse || took < atoll.LeaseUse-atoll.RenewEvery {
 			t.Errorf("not valid after %v", took)
 		}
 		for {
@@ -467,7 +467,7 @@ func TestSessionLost(t *testing.T) {
 			wantErr(t, err, atoll.ErrBusy)
 			time.Sleep(10 * time.Millisecond)
 		}
-		if took := time.Since(start); took < atoll.LeaseUse || took > 4*time.Second+takeoverWait {
+		if took := time.Since(start); took < atoll.LeaseUse || took > 4*time.Second+atoll.TakeoverWait {
 			t.Errorf("taken over after %v", took)
 		}
 		if sa.Ended() {
@@ -501,9 +501,9 @@ func TestSessionSuspended(t *testing.T) {
 		ctx := testContext(t)
 		v := must(a.CreateMedium(ctx, volume("v")))(t)
 		h := must(a.Acquire(ctx, v.ID, s))(t)
-		time.Sleep(renewEvery / 2) // after a renewal, so that the lease lasts
+		time.Sleep(atoll.RenewEvery / 2) // after a renewal, so that the lease lasts
 		m.Cut("a", true)
-		time.Sleep(atoll.LeaseTTL - renewEvery)
+		time.Sleep(atoll.LeaseTTL - atoll.RenewEvery)
 		if s.Valid() {
 			t.Fatal("valid without an answer")
 		}

@@ -72,7 +72,7 @@ func TestStopped(t *testing.T) {
 	}
 	took := time.Since(start)
 	t.Logf("taken over after %v", took)
-	if took < (atoll.LeaseTTL-renewEvery)/2 { // The last renewal may have been late.
+	if took < (atoll.LeaseTTL-atoll.RenewEvery)/2 { // The last renewal may have been late.
 		t.Errorf("taken over after %v", took)
 	}
 	if err := cmd.Process.Signal(syscall.SIGCONT); err != nil {

@@ -268,7 +268,7 @@ func (s *Session) extend(start time.Duration) {
 // that does not answer must not hold up the next ones, so each waits for less than
 // the lease may be used.
 func (s *Session) renew(ctx context.Context) {
-	t := time.NewTimer(renewEvery)
+	t := time.NewTimer(atoll.RenewEvery)
 	defer t.Stop()
 	suspended := false
 	for {
@@ -293,7 +293,7 @@ func (s *Session) renew(ctx context.Context) {
 				s.forgetReports() // The store may have been restored from a snapshot.
 				s.c.log.InfoContext(ctx, "session resumed", "process", s.proc.ID)
 			}
-			t.Reset(renewEvery - (time.Since(s.base)-start)%renewEvery)
+			t.Reset(atoll.RenewEvery - (time.Since(s.base)-start)%atoll.RenewEvery)
 		default:
 			if !suspended && !s.Valid() {
 				suspended = true
@@ -315,7 +315,7 @@ func (s *Session) ask(ctx context.Context) (start time.Duration, err error) {
 		slices.Reverse(steps)
 	}
 	for _, step := range steps {
-		ctx, done := context.WithTimeout(ctx, renewTimeout)
+		ctx, done := context.WithTimeout(ctx, atoll.RenewTimeout)
 		err := step(ctx)
 		if done(); err != nil {
 			return 0, err

@@ -26,11 +26,7 @@ const (
 	IfValue  = kv.IfValue
 )
 
-const (
-	maxTxnOps    = kv.MaxTxnOps
-	renewEvery   = kv.RenewEvery
-	renewTimeout = kv.RenewTimeout
-)
+const maxTxnOps = kv.MaxTxnOps
 
 // NewMaintainer returns a Maintainer for the etcd under a catalog. All of a cluster's
 // maintainers share one lock key, so they defragment one member at a time. up is

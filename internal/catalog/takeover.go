@@ -16,12 +16,8 @@ import (
 // finds it unchallenged (K4). The process has therefore stopped atoll.LeaseUse after its record
 // was removed, or after a challenge that it never answered, and a successor waits until then (K8).
 
-const (
-	// takeoverWait is atoll.LeaseUse with a margin for clocks that run at different rates.
-	takeoverWait = atoll.LeaseUse * 21 / 20
-	// maxEndedSessions bounds sessionEnds. Forgetting a session only makes a successor wait again.
-	maxEndedSessions = 4096
-)
+// maxEndedSessions bounds sessionEnds. Forgetting a session only makes a successor wait again.
+const maxEndedSessions = 4096
 
 // sessionEnds remembers from when ended sessions are certain to be invalid, by the local clock.
 type sessionEnds struct {
@@ -46,7 +42,7 @@ func (s *sessionEnds) add(key string, lastRenewal time.Time, stopped bool) sessi
 	if !known && len(s.ends) >= maxEndedSessions {
 		maps.DeleteFunc(s.ends, func(_ string, e sessionEnd) bool { return time.Since(e.invalidFrom) > 0 })
 	}
-	if from := lastRenewal.Add(takeoverWait); !known || from.Before(end.invalidFrom) {
+	if from := lastRenewal.Add(atoll.TakeoverWait); !known || from.Before(end.invalidFrom) {
 		end.invalidFrom = from
 	}
 	end.stopped = end.stopped || stopped

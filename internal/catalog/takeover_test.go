@@ -108,7 +108,7 @@ func TestChallengeOverlapsLease(t *testing.T) {
 	withTakeover(t, KindVolume, func(x takeover) {
 		x.cut()
 		x.challenge()
-		if took := x.acquire(); took > atoll.LeaseTTL+renewEvery {
+		if took := x.acquire(); took > atoll.LeaseTTL+atoll.RenewEvery {
 			x.Errorf("the takeover took %v", took)
 		}
 	})

@@ -49,7 +49,7 @@ type Options struct {
 	Media   Media                        // nil: media without an owner wait for the next one
 	Rate    int64                        // bytes a second that one node copies at most; 0: what it can
 	Users   *qos.Background              // holds work down beside what users wait for; may be nil
-	Delay   time.Duration                // H6; 0 means atoll.LeaseTTL
+	Delay   time.Duration                // H6; 0 means atoll.RepairDelay
 	Grace   time.Duration                // H5; 0 means 10 minutes
 	Sweep   time.Duration                // between looks for copies to evict; 0 means a minute
 	// ScrubRate is how many bytes a second of each node are verified in the
@@ -83,7 +83,7 @@ func Open(o Options) *Healer {
 			*d = v
 		}
 	}
-	set(&o.Delay, atoll.LeaseTTL)
+	set(&o.Delay, atoll.RepairDelay)
 	set(&o.Grace, 10*time.Minute)
 	set(&o.Sweep, time.Minute)
 	set(&o.ScrubEvery, 24*time.Hour)

@@ -230,7 +230,7 @@ func (s *EtcdServer) renew(ctx context.Context, id LeaseID) error {
 }
 
 // renewAgain is how long a renewal waits for an answer before another is begun.
-const renewAgain = RenewTimeout / 4
+const renewAgain = atoll.RenewTimeout / 4
 
 // hedge begins a call, another one each time that step has passed without an
 // answer or one has failed, and returns nil after the first success. Otherwise it

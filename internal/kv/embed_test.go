@@ -379,7 +379,7 @@ func promote(t *testing.T, s *EtcdServer, name string) {
 // not keep the next one from being answered.
 func TestHedge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), RenewTimeout)
+		ctx, cancel := context.WithTimeout(t.Context(), atoll.RenewTimeout)
 		defer cancel()
 		start, begun := time.Now(), 0
 		err := hedge(ctx, renewAgain, 1, func(answer chan<- error) {

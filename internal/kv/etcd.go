@@ -117,7 +117,7 @@ func (e *Etcd) client() (c *clientv3.Client, at int, moved <-chan struct{}) {
 // silence is how long the client in use goes without an answer before requests
 // go to another one: longer than the time between renewals, so that a member
 // that is only slow is not left, and watches with it, again and again.
-const silence = 2 * RenewEvery
+const silence = 2 * atoll.RenewEvery
 
 // lagging is how long reads and writes may time out at a member that renews leases. It
 // passes those to the leader, so it can do that while it is far behind with the log.

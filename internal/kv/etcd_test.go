@@ -7,6 +7,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // A member that renews leases but answers no reads or writes is left; a slow one is not.
@@ -14,8 +16,8 @@ func TestLaggingMemberIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newEtcd(make([]*clientv3.Client, 2)...)
 		run := func(answers bool) (at int) {
-			for range 2 * lagging / RenewEvery {
-				time.Sleep(RenewEvery)
+			for range 2 * lagging / atoll.RenewEvery {
+				time.Sleep(atoll.RenewEvery)
 				if e.hear(0); answers {
 					e.serve(0)
 				}

@@ -32,7 +32,8 @@ type KV interface {
 	// else ErrUnreachable. The channel is closed after that, or when ctx ends.
 	Watch(ctx context.Context, prefix string, rev int64) <-chan WatchBatch
 	// Grant makes a lease that ends ttl after its last renewal, and with it
-	// every key put under it. It may end somewhat later, never earlier.
+	// every key put under it. It may end later, and also earlier: an etcd leader
+	// that resumes after a pause can revoke a lease that was just renewed.
 	Grant(ctx context.Context, ttl time.Duration) (LeaseID, error)
 	// KeepAlive renews a lease once; ErrNotExist when it has ended.
 	KeepAlive(ctx context.Context, id LeaseID) error

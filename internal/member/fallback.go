@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/retry"
@@ -100,7 +101,7 @@ func (f *fallback) step(ctx context.Context) {
 // renewsOnTime reports whether the session's renewal, which makes the same requests as a probe, is not overdue. It waits
 // for one that is overdue before the next step, so that the probes start no later in the lease than they would otherwise.
 func (f *fallback) renewsOnTime(ctx context.Context) bool {
-	const overdue = kv.RenewEvery + probeEvery/2
+	const overdue = atoll.RenewEvery + probeEvery/2
 	session := f.s.session()
 	left := overdue - session.SinceRenewal()
 	if left > 0 && left < probeEvery {

@@ -6,13 +6,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // sweepAbove is the number of entries from which a cache drops the outdated ones.
 const sweepAbove = 1024
 
-// cache reuses records for catalog.S3CacheTime, counted from before they were read. It keeps no failure, so
+// cache reuses records for atoll.S3CacheTime, counted from before they were read. It keeps no failure, so
 // whatever is new is seen at once.
 type cache[T any] struct {
 	mu      sync.Mutex
@@ -31,7 +31,7 @@ func (c *cache[T]) get(ctx context.Context, name string, load func(context.Conte
 	now, e := time.Now(), c.entries[name]
 	if e != nil {
 		// One request renews an entry early, so that the others need not all do so when it ends.
-		if age := now.Sub(e.read); age < catalog.S3CacheTime/2 || age < catalog.S3CacheTime && e.refreshing {
+		if age := now.Sub(e.read); age < atoll.S3CacheTime/2 || age < atoll.S3CacheTime && e.refreshing {
 			defer c.mu.Unlock()
 			return e.value, nil
 		}
@@ -48,9 +48,9 @@ func (c *cache[T]) get(ctx context.Context, name string, load func(context.Conte
 	if c.entries == nil {
 		c.entries = map[string]*cached[T]{}
 	}
-	if len(c.entries) > sweepAbove && now.Sub(c.swept) > catalog.S3CacheTime {
+	if len(c.entries) > sweepAbove && now.Sub(c.swept) > atoll.S3CacheTime {
 		c.swept = now
-		maps.DeleteFunc(c.entries, func(_ string, e *cached[T]) bool { return now.Sub(e.read) > catalog.S3CacheTime })
+		maps.DeleteFunc(c.entries, func(_ string, e *cached[T]) bool { return now.Sub(e.read) > atoll.S3CacheTime })
 	}
 	if e := c.entries[name]; e == nil || e.read.Before(now) {
 		c.entries[name] = &cached[T]{value: value, read: now}

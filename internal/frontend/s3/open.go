@@ -145,7 +145,7 @@ func (b backend) delete(ctx context.Context, who auth.Principal, bucket gateway.
 	if b.records.forget(bucket.Name); err != nil {
 		return err
 	}
-	return retry.Sleep(ctx, catalog.S3CacheTime)
+	return retry.Sleep(ctx, atoll.S3CacheTime)
 }
 
 // peer sends requests to another server, over connections that end with its lease.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	gateway "github.com/atollstore/atoll/internal/gateway/s3"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/route"
@@ -47,7 +46,7 @@ func (p *place) usable(now time.Time) bool {
 		default:
 		}
 	}
-	return now.Sub(p.found) < catalog.S3CacheTime
+	return now.Sub(p.found) < atoll.S3CacheTime
 }
 
 // places holds the working states of buckets that were used a moment ago.
@@ -189,11 +188,11 @@ func (all *places) releaseUntil(ctx context.Context) {
 			all.release(time.Time{})
 		case <-all.listedOne:
 			if tick == nil {
-				tick = time.After(catalog.S3CacheTime)
+				tick = time.After(atoll.S3CacheTime)
 			}
 		case <-tick:
 			if tick = nil; all.release(time.Now()) {
-				tick = time.After(catalog.S3CacheTime)
+				tick = time.After(atoll.S3CacheTime)
 			}
 		}
 	}
