@@ -36,6 +36,54 @@ const (
 	_ = uint64(LeaseUse - (RenewEvery + RenewTimeout) - 1)
 )
 
+// These times keep mounts from answering with stale data.
+const (
+	// MountCacheTime is the longest time for which a kernel may cache an answer that can change.
+	MountCacheTime = time.Second
+	// MountCacheMargin allows for the time until a kernel starts to count, and for its coarse clock.
+	MountCacheMargin = 250 * time.Millisecond
+	// ReadLeaseQuiet is how long a change keeps other clients from leasing the inode.
+	ReadLeaseQuiet = 3 * time.Second
+	// ResignWait is how long a primary that has stopped serving a file system waits before it releases the head.
+	ResignWait = LeaseUse
+	// RecallWait is how long a change waits for the kernel that has the cache lease.
+	RecallWait = 10 * time.Second
+	// RelayPingAfter is how long a call to that kernel's relay may take before the relay is pinged.
+	RelayPingAfter = time.Second
+	// RelayPingWait is how long the relay then has to answer.
+	RelayPingWait = 7 * time.Second
+
+	cacheSpan = MountCacheTime + MountCacheMargin
+
+	// Otherwise a kernel with a slow clock would use an answer after the primary has taken it for expired.
+	_ = uint64(MountCacheMargin - MountCacheTime*driftPercent/100)
+	// Otherwise a revoked lease's record, which stays for MountCacheTime, could be renewed and still count as revoked.
+	_ = uint64(ReadLeaseQuiet - (cacheSpan + MountCacheTime) - 1)
+	// Otherwise kernels would still answer from their caches while the successor changes files.
+	_ = uint64(ResignWait - cacheSpan)
+	// Otherwise a change would stop waiting while a dead relay still has the cache lease.
+	_ = uint64(RecallWait - (RelayPingAfter + RelayPingWait) - 1)
+)
+
+// These times let a mount keep its changes and locks through a crash.
+const (
+	// MountGrace is how long a crashed session with a token keeps others from changes and locks.
+	MountGrace = 3 * time.Second
+	// LiveMountGrace is the same limit if the mount is probably alive: for each step of its recovery, and if
+	// it was on another machine than the primary that has crashed.
+	LiveMountGrace = 15 * time.Second
+	// MountLockGrace is how long a parked or disconnected session may keep others from a lock, while the file system is open.
+	MountLockGrace = 30 * time.Second
+	// MaxMountPause is how long a mount usually waits to resume its session. The file system keeps a parked
+	// session twice as long, because the clocks of servers may differ.
+	MaxMountPause = 2 * time.Minute
+
+	// Otherwise a mount would lose its session to a contended lock while its replay is still awaited.
+	_ = uint64(MountLockGrace - max(MountGrace, LiveMountGrace))
+	// Otherwise a crashed session would end, and lose its locks, before their grace is over.
+	_ = uint64(MaxMountPause - MountLockGrace)
+)
+
 // S3CacheTime is how long a server may use an access key or a bucket's record, counted from before it
 // read them. Whoever withdraws a permission waits that long before reporting success.
 const S3CacheTime = 200 * time.Millisecond

@@ -48,7 +48,7 @@ func (m *Medium) Resign(ctx context.Context) error {
 	}
 	var pause time.Duration
 	if m.Info().Kind == catalog.KindFS {
-		pause = atoll.LeaseUse // The kernels of mounts may answer from their caches until then.
+		pause = atoll.ResignWait
 	}
 	for ; sleep(ctx, pause) == nil; pause = time.Second {
 		err := m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headResigned(h, lastUsed) })

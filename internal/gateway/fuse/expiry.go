@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // A server that is stopped or dead cannot invalidate anything, so the kernel's cache has to expire
@@ -56,7 +58,7 @@ func (r *raw) awaitMissedPages() {
 	select {
 	case <-r.notices.pagesDropped:
 	case <-r.waits.Done():
-	case <-time.After(recallMost):
+	case <-time.After(atoll.RecallWait):
 	}
 }
 

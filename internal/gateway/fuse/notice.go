@@ -9,14 +9,13 @@ import (
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
 const (
 	// noticesMost is how many notices may wait for the kernel.
 	noticesMost = 4096
-	// recallMost is how long a change waits for the kernel that has the lease.
-	recallMost = 10 * time.Second
 	// answerMost is how long a kernel may take to enter an answer into its cache.
 	answerMost = time.Second
 )
@@ -93,7 +92,7 @@ func (r *raw) recall() {
 	if given := n.given.Load(); given == n.asked.Load() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.telling, recallMost)
+	ctx, cancel := context.WithTimeout(n.telling, atoll.RecallWait)
 	defer cancel()
 	mark := notice{done: make(chan struct{})}
 	select {
@@ -104,7 +103,7 @@ func (r *raw) recall() {
 	case <-mark.done:
 	case <-ctx.Done():
 		if n.telling.Err() == nil {
-			n.log.Warn("cache invalidation not accepted by the kernel yet; the mount shows the change later", "dur", recallMost)
+			n.log.Warn("cache invalidation not accepted by the kernel yet; the mount shows the change later", "dur", atoll.RecallWait)
 		}
 	}
 }

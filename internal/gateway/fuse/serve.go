@@ -17,13 +17,6 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
-// A relay with the lease is pinged when a call takes pingAfter, and has pingWait to answer. So a
-// dead one loses the lease before recallMost is over.
-const (
-	pingAfter = time.Second
-	pingWait  = 7 * time.Second
-)
-
 // relayStall is how long a relay may read nothing. It is long because such a relay is only paused:
 // the listener disconnects a dead one.
 const relayStall = time.Hour
@@ -345,12 +338,12 @@ func (c *remote) call(m controlMessage) unix.Errno {
 			return errno
 		case <-c.ended:
 			return unix.ENOTCONN
-		case <-time.After(pingAfter): // The kernel is slow, or the machine is gone.
+		case <-time.After(atoll.RelayPingAfter): // The kernel is slow, or the machine is gone.
 		}
 		select {
 		case <-c.beginCall(controlMessage{Kind: kindPing}):
 		case <-c.ended:
-		case <-time.After(pingWait):
+		case <-time.After(atoll.RelayPingWait):
 			c.hangUp()
 		}
 	}

@@ -3,6 +3,8 @@ package fs
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // The client with the cache lease caches each answer for a limited time. While its cache cannot be invalidated, other
@@ -10,9 +12,8 @@ import (
 
 const (
 	// MaxCacheTime is the longest time that GrantCache returns.
-	MaxCacheTime = time.Second
-	// cacheMargin allows for the time until a kernel starts to count, and for its coarse clock.
-	cacheMargin = 250 * time.Millisecond
+	MaxCacheTime = atoll.MountCacheTime
+	cacheMargin  = atoll.MountCacheMargin
 )
 
 // cacheGrants records when cached answers expire, in nanoseconds since the file system was opened.

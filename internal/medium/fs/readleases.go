@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
 )
 
@@ -16,10 +17,8 @@ import (
 
 const (
 	// LeaseSpan is the longest time for which a lease can delay a change.
-	LeaseSpan = MaxCacheTime + cacheMargin
-	// leaseQuiet is how long a change keeps other clients from leasing the inode. It exceeds LeaseSpan plus
-	// MaxCacheTime, so the record of a revoked lease is never renewed.
-	leaseQuiet = 3 * time.Second
+	LeaseSpan  = MaxCacheTime + cacheMargin
+	leaseQuiet = atoll.ReadLeaseQuiet
 	// leasePenalty is how long a client gets no leases after it has let a revocation run into the expiry.
 	leasePenalty = 10 * time.Second
 	// maxLeases bounds a file system's leases, and also its recently changed inodes. Beyond it no new key is leased.

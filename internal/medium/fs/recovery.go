@@ -18,11 +18,8 @@ import (
 // else only if it has crashed and is late. conflicts.go has the rest.
 
 const (
-	// recoveryGrace is how long a crashed session with a token keeps others from changes and locks.
-	recoveryGrace = 3 * time.Second
-	// longGrace is the same limit if the session's mount is probably alive: for each step of its recovery, and if
-	// it was on another machine than the primary that has crashed.
-	longGrace = 15 * time.Second
+	recoveryGrace = atoll.MountGrace
+	longGrace     = atoll.LiveMountGrace
 	// totalGrace is the limit for all steps and attempts together. The session ends then.
 	totalGrace = MaxPause
 	// recoveryPoll is the polling interval of a client that waits for a recovery.

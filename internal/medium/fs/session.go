@@ -18,13 +18,11 @@ import (
 // Park, Resume and CaughtUp.
 
 const (
-	// MaxPause is how long a mount usually waits to resume its session. The file system keeps the
-	// session twice as long, because the clocks of servers may differ.
-	MaxPause = 2 * time.Minute
+	// MaxPause is how long a mount usually waits to resume its session.
+	MaxPause = atoll.MaxMountPause
 	// MaxOutage is how long a session without the lease is kept while the file system cannot serve it.
 	MaxOutage = 24 * time.Hour
-	// lockGrace is how long a parked or disconnected session may keep others from a lock, while the file system is open.
-	lockGrace = 30 * time.Second
+	lockGrace = atoll.MountLockGrace
 	// maxMissed bounds the changes, and the unlocks, that wait for one session.
 	maxMissed = 1 << 16
 	// maxParked bounds the parked sessions without an owner, and maxOwnerParked those of each owner.
