@@ -23,7 +23,6 @@ type (
 const (
 	IfRev    = kv.IfRev
 	IfExists = kv.IfExists
-	IfValue  = kv.IfValue
 )
 
 const maxTxnOps = kv.MaxTxnOps

@@ -148,27 +148,6 @@ func ServerFiles(cert, key, clientCA string) (*tls.Config, error) {
 	return c, nil
 }
 
-// ClientFiles makes a configuration for a client from files that the user
-// provides, in PEM. ca empty means those of the machine; cert and key are empty
-// for a client without a certificate.
-func ClientFiles(ca, cert, key, serverName string) (*tls.Config, error) {
-	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: serverName}
-	var err error
-	if ca != "" {
-		if c.RootCAs, err = loadPool(ca); err != nil {
-			return nil, err
-		}
-	}
-	if cert != "" || key != "" {
-		pair, err := textfile.KeyPair(cert, key)
-		if err != nil {
-			return nil, fileError("load certificate "+cert+" with key "+key, err)
-		}
-		c.Certificates = []tls.Certificate{pair}
-	}
-	return c, nil
-}
-
 func loadPool(name string) (*x509.CertPool, error) {
 	data, err := readFile(textfile.ExpandHome(name))
 	if err != nil {

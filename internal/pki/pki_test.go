@@ -3,6 +3,7 @@ package pki
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -362,11 +363,12 @@ func TestUserFiles(t *testing.T) {
 	}
 	caFile, cert, key := write("my-ca.pem", ca.CertPEM()), filepath.Join(dir, fileMember), filepath.Join(dir, fileMemberKey)
 	server := must[*tls.Config](t)(ServerFiles(cert, key, caFile))
-	client := must[*tls.Config](t)(ClientFiles(caFile, cert, key, "127.0.0.1"))
+	bare := &tls.Config{ServerName: "127.0.0.1", RootCAs: must[*x509.CertPool](t)(loadPool(caFile))}
+	client := bare.Clone()
+	client.Certificates = []tls.Certificate{must[tls.Certificate](t)(tls.LoadX509KeyPair(cert, key))}
 	if errServer, errClient := talk(t, server, client); errServer != nil || errClient != nil {
 		t.Errorf("%v, %v", errServer, errClient)
 	}
-	bare := must[*tls.Config](t)(ClientFiles(caFile, "", "", "127.0.0.1"))
 	if errServer, _ := talk(t, server, bare); errServer == nil {
 		t.Error("a client without a certificate was taken")
 	}
@@ -376,7 +378,7 @@ func TestUserFiles(t *testing.T) {
 	if _, err := ServerFiles(caFile, key, ""); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("certificate and key of two: %v", err)
 	}
-	if _, err := ClientFiles(key, "", "", ""); !errors.Is(err, atoll.ErrInvalid) {
+	if _, err := TrustTLS(key); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("CA file without certificates: %v", err)
 	}
 }

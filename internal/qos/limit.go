@@ -77,15 +77,3 @@ func (l Limits) Check() error {
 	}
 	return nil
 }
-
-// Default returns what Curve gives a volume of a size: 30 operations a second for
-// each GiB, from 2000 to 26000, and 0.3 MiB a second for each GiB, from 120 to
-// 260 MiB, both of reads and writes together.
-func Default(size int64) Limits {
-	const mib = 1 << 20
-	gib := min(size>>30, 1<<20)
-	var l Limits
-	l[IOPSTotal].Rate = min(max(30*gib, 2000), 26000)
-	l[BPSTotal].Rate = min(max(3*mib*gib/10, 120*mib), 260*mib)
-	return l
-}

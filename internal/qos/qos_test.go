@@ -304,12 +304,6 @@ func TestCheck(t *testing.T) {
 	if err := nobody.Wait(t.Context(), Write, 1); err != nil || nobody.Limits() != (Limits{}) {
 		t.Error(err)
 	}
-	for _, c := range []struct{ gib, iops, mib int64 }{{0, 2000, 120}, {10, 2000, 120}, {100, 3000, 120}, {500, 15000, 150}, {1000, 26000, 260}, {1 << 30, 26000, 260}} {
-		l := Default(c.gib << 30)
-		if l[IOPSTotal].Rate != c.iops || l[BPSTotal].Rate != c.mib<<20 || l.Check() != nil {
-			t.Errorf("%d GiB: %v", c.gib, l)
-		}
-	}
 }
 
 // Extreme values neither overflow nor let anything pass that should not.

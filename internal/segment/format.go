@@ -234,11 +234,3 @@ func (h Header) Record(i int) Record {
 func (h Header) BlockCRC(i int) uint32 {
 	return le.Uint32(h.p[batchFixed+h.Records()*recordSize+4*i:])
 }
-
-// Descriptor is a record with its place in the log: what recovery replays and
-// what a sealed segment's footer lists.
-type Descriptor struct {
-	Record
-	Seq   uint64        // of this record
-	Block atoll.BlockNo // of its first payload block; of the batch header if it has none
-}

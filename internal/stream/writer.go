@@ -358,10 +358,6 @@ func (w *Writer) ask(ctx context.Context, kind eventKind) error {
 	}
 }
 
-// Stopped is closed when the writer has ended, by Close or because another
-// owner took over; Err then tells why.
-func (w *Writer) Stopped() <-chan struct{} { return w.dead }
-
 // Err returns why the writer ended, nil while it runs.
 func (w *Writer) Err() error {
 	select {

@@ -199,13 +199,6 @@ func (d *Disk) OnSync(f func(SyncPoint)) {
 	d.mu.onSync = f
 }
 
-// Syncs returns how many syncs there have been.
-func (d *Disk) Syncs() int {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.mu.syncs
-}
-
 // Corrupt inverts n stored bytes of a file at off, as rot does.
 func (d *Disk) Corrupt(name string, off, n int64) error {
 	d.mu.Lock()

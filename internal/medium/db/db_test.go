@@ -65,12 +65,15 @@ func TestKinds(t *testing.T) {
 				}
 				return b(kind)
 			}
+			one := db.FloatScore(1)
+			if split {
+				one = db.IntScore(1)
+			}
 			update(t, d, func(tx *db.Tx) error {
 				tx.Set(name("string"), raw("v"), false)
 				_, e1 := tx.Push(name("list"), true, raw("a"), raw("b"))
 				_, e2 := tx.HSet(name("hash"), b("f"), raw("v"))
 				_, e3 := tx.SAdd(name("set"), b("m"))
-				one, _ := d.ParseScore("1")
 				_, e4 := tx.ZPut(name("zset"), b("m"), one, 0)
 				return errors.Join(e1, e2, e3, e4)
 			})
@@ -90,7 +93,7 @@ func TestKinds(t *testing.T) {
 					t.Errorf("last of list %q, %v", v, err)
 				}
 				s, ok, err := tx.ZScore(name("zset"), b("m"))
-				if one, _ := d.ParseScore("1"); s != one || !ok || err != nil {
+				if s != one || !ok || err != nil {
 					t.Errorf("score %v %v %v", s, ok, err)
 				}
 				_, err = tx.HGet(name("set"), b("m"))

@@ -2,7 +2,6 @@ package db
 
 import (
 	"math"
-	"strconv"
 )
 
 // Score is the score of a member of a sorted set, in a form that sorts as the
@@ -34,22 +33,6 @@ func (s Score) Float() float64 {
 
 // Int returns what IntScore was given.
 func (s Score) Int() int64 { return int64(uint64(s) ^ 1<<63) }
-
-// ParseScore reads a score as the database's keyspace has them.
-func (db *DB) ParseScore(text string) (Score, error) {
-	if db.split {
-		i, err := strconv.ParseInt(text, 10, 64)
-		if err != nil {
-			return 0, ErrNotInteger
-		}
-		return IntScore(i), nil
-	}
-	f, err := strconv.ParseFloat(text, 64)
-	if math.IsNaN(f) || err != nil && !math.IsInf(f, 0) {
-		return 0, ErrNotFloat
-	}
-	return FloatScore(f), nil
-}
 
 // addScores returns a+b, of which it says whether it exists.
 func (db *DB) addScores(a, b Score) (Score, error) {
