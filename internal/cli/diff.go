@@ -368,7 +368,7 @@ func punchZeros(ctx context.Context, s *diffStage, progress func(done, total int
 func punch(ctx context.Context, s *diffStage, b []byte, off int64, freed *int64) error {
 	start := -1 // of a run of zeros
 	for i := 0; i <= len(b); i += atoll.BlockSize {
-		zero := i < len(b) && allZero(b[i:min(i+atoll.BlockSize, len(b))])
+		zero := i < len(b) && host.AllZero(b[i:min(i+atoll.BlockSize, len(b))])
 		if zero && start < 0 {
 			start = i
 		}
@@ -382,13 +382,4 @@ func punch(ctx context.Context, s *diffStage, b []byte, off int64, freed *int64)
 		}
 	}
 	return nil
-}
-
-func allZero(p []byte) bool {
-	for _, b := range p {
-		if b != 0 {
-			return false
-		}
-	}
-	return true
 }

@@ -23,7 +23,12 @@ func WriteFile(path string, text []byte) error {
 	if err := os.Rename(tmp, path); err != nil {
 		return err
 	}
-	d, err := os.Open(filepath.Dir(path))
+	return SyncPath(filepath.Dir(path))
+}
+
+// SyncPath flushes a file, a device or the names in a directory.
+func SyncPath(path string) error {
+	d, err := os.Open(path)
 	if err != nil {
 		return err
 	}

@@ -94,7 +94,7 @@ func (h *Home) addBackup(write func(*os.File) error) (path string, err error) {
 		return "", errors.Join(err, os.Remove(f.Name()))
 	}
 	path = h.Path(backupsDir, time.Now().UTC().Format(backupName))
-	return path, errors.Join(os.Rename(f.Name(), path), syncDir(h.Path(backupsDir)), syncDir(h.dir))
+	return path, errors.Join(os.Rename(f.Name(), path), host.SyncPath(h.Path(backupsDir)), host.SyncPath(h.dir))
 }
 
 // pruneBackups removes the oldest backups beyond the limits, but never keep: after a correction
@@ -128,12 +128,4 @@ func (h *Home) backUpEtcd(ctx context.Context) (path string, err error) {
 		return "", err
 	}
 	return h.addBackup(func(f *os.File) error { return backup.Encode(f) })
-}
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }

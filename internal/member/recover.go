@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/pki"
@@ -206,7 +207,7 @@ func removeHosts(ctx context.Context, cat *catalog.Catalog, hosts []string, self
 // installCatalog puts the staged etcd in the place of the server's own. The old one goes first
 // and the new one comes last, so that no crash pairs either with the other's record.
 func (h *Home) installCatalog(ca *pki.CA, generation int64) error {
-	if err := errors.Join(os.RemoveAll(h.Path(EtcdDir)), syncDir(h.dir)); err != nil {
+	if err := errors.Join(os.RemoveAll(h.Path(EtcdDir)), host.SyncPath(h.dir)); err != nil {
 		return err
 	}
 	err := h.change(func(r *Record) {
@@ -219,5 +220,5 @@ func (h *Home) installCatalog(ca *pki.CA, generation int64) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(h.Path(stagedEtcdDir), h.Path(EtcdDir)), syncDir(h.dir))
+	return errors.Join(os.Rename(h.Path(stagedEtcdDir), h.Path(EtcdDir)), host.SyncPath(h.dir))
 }

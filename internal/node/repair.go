@@ -83,7 +83,7 @@ func (n *Node) verifyPiece(s *seg, x index, b atoll.BlockNo, p []byte, res *wire
 	for i := range atoll.BlockNo(len(p) / atoll.BlockSize) {
 		q := p[i.Bytes():][:atoll.BlockSize]
 		bad := err != nil || x.isLost(b+i) || segment.CRC(q) != x.crcs[b+i]
-		if bad && !(holes && err == nil && allZero(q)) {
+		if bad && !(holes && err == nil && host.AllZero(q)) {
 			n.metrics.sawCorrupt()
 			addRun(&res.Damaged, b+i)
 		}
@@ -98,15 +98,6 @@ func addRun(runs *[]wire.Run, b atoll.BlockNo) {
 		return
 	}
 	*runs = append(*runs, wire.Run{Block: b, Blocks: 1})
-}
-
-func allZero(p []byte) bool {
-	for _, c := range p {
-		if c != 0 {
-			return false
-		}
-	}
-	return true
 }
 
 // Repair implements wire.Node.

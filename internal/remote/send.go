@@ -1,7 +1,6 @@
 package remote
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"iter"
@@ -10,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 const (
@@ -297,7 +297,7 @@ func (w *packer) read(ctx context.Context, unsent cursor, pages int) error {
 func (w *packer) add(page uint64, data []byte) {
 	for len(data) > 0 {
 		n := 0
-		for n < len(data) && !allZeros(data[n:n+PageSize]) {
+		for n < len(data) && !host.AllZero(data[n:n+PageSize]) {
 			n += PageSize
 		}
 		if n > 0 {
@@ -309,5 +309,3 @@ func (w *packer) add(page uint64, data []byte) {
 		page, data = page+uint64(n/PageSize), data[n:]
 	}
 }
-
-func allZeros(p []byte) bool { return p[0] == 0 && bytes.Equal(p[1:], p[:len(p)-1]) }

@@ -18,6 +18,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/attach"
 	"github.com/atollstore/atoll/internal/csi/driver"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/transfer"
 )
 
@@ -152,7 +153,7 @@ func (s *Service) format(ctx context.Context, v *volume, fsType string) error {
 	if err := run(ctx, "mkfs."+fsType, append(attach.MkfsArgs(ctx, fsType), args...)...); err != nil {
 		return err
 	}
-	if err := syncDevice(v.Device); err != nil {
+	if err := host.SyncPath(v.Device); err != nil {
 		return err
 	}
 	s.o.Log.Info("volume formatted", "volume", v.ID, "name", v.Name, "type", fsType)
@@ -165,14 +166,6 @@ func (s *Service) mark(ctx context.Context, v *volume, property string) error {
 		return fmt.Errorf("set its property %s: %w", property, err)
 	}
 	return nil
-}
-
-func syncDevice(device string) error {
-	f, err := os.Open(device)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }
 
 // run runs a program, which is killed when ctx ends. An error has its output.

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // freezeLimit is when a helper thaws by itself, should the plugin hang. The plugin thaws earlier.
@@ -61,7 +62,7 @@ func (s *Service) freeze(ctx context.Context, id string) (thaw func(), err error
 	case v.Access.ReadOnly:
 		return func() {}, nil
 	case v.Access.Block:
-		return func() {}, syncDevice(v.Device)
+		return func() {}, host.SyncPath(v.Device)
 	case v.shared():
 		return func() {}, syncFileSystem(v.Staging)
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/gateway/fuse"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // stopTimeout is how long a helper may take to end when all is durable. It does not end while
@@ -88,11 +89,11 @@ func (s *Service) flushAndUnmount(ctx context.Context, v *volume) error {
 		switch {
 		case v.Access.ReadOnly:
 		case v.Access.Block:
-			lost = syncDevice(v.Device)
+			lost = host.SyncPath(v.Device)
 		case mounted && v.shared():
 			lost = errors.Join(syncFileSystem(v.Staging), fuse.Sync(ctx, v.Staging))
 		case mounted:
-			lost = errors.Join(syncFileSystem(v.Staging), syncDevice(v.Device))
+			lost = errors.Join(syncFileSystem(v.Staging), host.SyncPath(v.Device))
 		}
 		if s.stopFreezes(v.ID); !mounted {
 			return nil

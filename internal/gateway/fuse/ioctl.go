@@ -6,6 +6,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -39,7 +40,7 @@ func (r *raw) Ioctl(_ <-chan struct{}, in *gofuse.IoctlIn, data []byte, _ *gofus
 		return status(err)
 	case setsFlags(in.Cmd) && len(data) >= 4:
 		flags := binary.NativeEndian.Uint32(data)
-		if flags<<shift>>shift != flags || !allZero(data[4:]) { // Extent sizes and project IDs are not supported.
+		if flags<<shift>>shift != flags || !host.AllZero(data[4:]) { // Extent sizes and project IDs are not supported.
 			return gofuse.Status(unix.EOPNOTSUPP)
 		}
 		r.c.RevokeAllLeases(r.node(in.NodeId)) // The kernel would keep the old ctime.
@@ -49,12 +50,3 @@ func (r *raw) Ioctl(_ <-chan struct{}, in *gofuse.IoctlIn, data []byte, _ *gofus
 }
 
 func setsFlags(cmd uint32) bool { return cmd == unix.FS_IOC_SETFLAGS || cmd == ioctlSetXattr }
-
-func allZero(p []byte) bool {
-	for _, b := range p {
-		if b != 0 {
-			return false
-		}
-	}
-	return true
-}

@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -42,7 +41,7 @@ func (v *Volume) Write(ctx context.Context, b *host.Buffer, p []byte, off int64,
 	if err := v.check("write", off, n, true); err != nil || n == 0 {
 		return err
 	}
-	if v.opts.DetectZeros && allZero(p) {
+	if v.opts.DetectZeros && len(p) > 0 && host.AllZero(p) {
 		return v.Zero(ctx, off, n, true, fua)
 	}
 	booked, err := v.admitWrite(ctx, off, n)
@@ -485,12 +484,4 @@ func (v *Volume) resizeLocked(ctx context.Context, old, size int64) (doubt bool,
 		return true, err
 	}
 	return false, v.store.Update(ctx, func(m *catalogMedium) { m.Size = size })
-}
-
-// allZero reports whether p holds nothing but zeros.
-func allZero(p []byte) bool {
-	if len(p) == 0 || p[0] != 0 {
-		return false
-	}
-	return bytes.Equal(p[:len(p)-1], p[1:])
 }
