@@ -376,7 +376,6 @@ func TestHealthyLinksKeepChains(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newLinkedCluster(t, 0)
 				c.editNode(4, func(rec *catalog.Node) { rec.State = catalog.NodeRemoved })
-				c.write(1, 1, 63) // A handshake through a full queue would miss the deadline for forwarding.
 				var other sync.WaitGroup
 				other.Go(func() { disturb(c) })
 				c.write(1, 1, batches...)
@@ -385,4 +384,57 @@ func TestHealthyLinksKeepChains(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Batches wait at the forwarder for about a second, behind those of their own primary or of another.
+func TestQueueThatMovesKeepsChains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLinkedCluster(t, 0)
+		c.editNode(4, func(rec *catalog.Node) { rec.State = catalog.NodeRemoved })
+		c.net.SetBandwidth(10 * linkRate)
+		c.write(0, 16, slices.Repeat(fourMiB, 4)...)
+		c.write(1, 1, largeBlocks)
+		c.expectSent(nil)
+
+		c.links[2][3].perMiB.Store(int64(150 * time.Millisecond))
+		var other sync.WaitGroup
+		other.Go(func() { c.write(0, 8, slices.Repeat(fourMiB, 2)...) })
+		time.Sleep(100 * time.Millisecond)
+		c.write(1, 1, largeBlocks)
+		other.Wait()
+		c.expectSent(map[string]float64{"01": 8, "12": 9, "23": 9})
+		c.expectPaused(false)
+	})
+}
+
+// The first part waits for a handshake, and then behind all that has filled the forwarder's link meanwhile.
+func TestHandshakeOnAFullLinkKeepsChains(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLinkedCluster(t, 0)
+		c.editNode(4, func(rec *catalog.Node) { rec.State = catalog.NodeRemoved })
+		sink, err := c.net.Node("sink").Listen(":1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer sink.Close()
+		fill := func(mib int) {
+			for range mib {
+				conn, err := c.net.Node("host2").Dial(t.Context(), "sink:1")
+				if err == nil {
+					_, err = conn.Write(make([]byte, 1<<20))
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			}
+		}
+		w := c.writer(func(o *WriterOptions) { o.Nodes, o.Policy.Segment = c.views[1], 4096 })
+		defer w.Close(t.Context())
+		mustAppend(t, w, 1, 1)
+		fill(1)
+		time.AfterFunc(50*time.Millisecond, func() { fill(12) })
+		mustAppend(t, w, 2, 63)
+		c.expectSent(map[string]float64{"12": 0.25, "23": 0.25})
+		c.expectPaused(false)
+	})
 }

@@ -41,14 +41,17 @@ type assembly struct {
 
 // deliver sends the receipt for a whole batch, and completes its job.
 func (b *assembly) deliver() {
-	out := &b.session.out
-	frame := out.begin(receiptSize)
-	if frame != nil {
-		encodeReceipt(frame[headerSize:], b.last.Sub(b.first))
-		out.commit(frame, &header{method: mPart, reply: true, id: b.job.id}, nil, nil, 0)
-		out.signal()
-	}
+	b.session.sendReceipt(b.job.id, receipt{spread: b.last.Sub(b.first)})
 	b.session.complete(b.job, b.vec, nil)
+}
+
+func (c *session) sendReceipt(id uint64, r receipt) {
+	frame := c.out.begin(receiptSize)
+	if frame != nil {
+		encodeReceipt(frame[headerSize:], r)
+		c.out.commit(frame, &header{method: mPart, reply: true, id: id}, nil, nil, 0)
+		c.out.signal()
+	}
 }
 
 // expect has a job completed when its batch is whole.
@@ -71,7 +74,7 @@ func (as *assembler) expect(c *session, j *job) {
 }
 
 // add keeps a part if it is the next of its batch. Any other is a duplicate, or follows one that was lost.
-func (as *assembler) add(p *part, buf *host.Buffer) {
+func (as *assembler) add(from *session, p *part, buf *host.Buffer) {
 	id := batchID{replicaID{p.route[0], p.seg}, p.epoch, p.offset}
 	as.mu.Lock()
 	held, expected := 0, false
@@ -92,6 +95,9 @@ func (as *assembler) add(p *part, buf *host.Buffer) {
 	b.last = time.Now()
 	if held == 0 {
 		b.first = b.last
+	}
+	if expected && from != b.session {
+		b.session.noteUpstream(p.seg.Copyset, upstream{from.inflow, b.serial})
 	}
 	b.vec.Add(buf, buf.Bytes())
 	whole := as.takeWholeLocked(id)

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"context"
 	"hash/crc32"
 	"slices"
 	"sync"
@@ -12,10 +13,11 @@ import (
 )
 
 const (
-	// A batch may take forwardDelay from the first node to the last, plus twice its time to the first. Writers keep the
-	// queue of a full link shorter than that.
+	// Forwarding may make no progress for forwardDelay, plus twice the batch's time to the first node.
 	forwardDelay = 500 * time.Millisecond
-	// chainTimeout bounds the time from the sender to the last node, except that forwarding always gets forwardDelay.
+	// A first part needs forwardTrips through the queues of a full link: for TCP, TLS, HELLO and itself.
+	forwardTrips = 4
+	// chainTimeout bounds the time from the sender to the first node, and from there to the last.
 	chainTimeout = 3 * time.Second
 	// A hop is slow if its parts come at less than slowRate bytes a second, and slowFactor times further apart than at
 	// the hop before. Unlike the time of arrival, that spread leaves out latency and the wait in a queue.
@@ -26,7 +28,7 @@ const (
 // Passage says how a batch has passed from one node of a chain to the next.
 type Passage int
 
-// A batch passes well, passes slowly, or is so late that it is sent directly.
+// A batch passes well, passes slowly, or makes no progress.
 const (
 	PassedWell Passage = iota
 	PassedSlowly
@@ -45,7 +47,7 @@ type Chain struct {
 	partBlocks int
 	conns      []*conn
 	began      time.Time
-	timer      *time.Timer // It calls fallBack.
+	timer      *time.Timer // It calls expire.
 	report     func(hop int, p Passage)
 	ended      atomic.Uint32 // Each bit stands for a hop whose append has ended without a receipt.
 
@@ -53,10 +55,15 @@ type Chain struct {
 	vec     *host.Vec             // vec is nil once no node waits for another.
 	reached []time.Time           // Each node got the batch at this time, or was sent it directly.
 	spreads map[int]time.Duration // Each receipt has told this time from the first part to the last.
+
+	// The first node's receipt sets patience and deadline.
+	patience time.Duration // Forwarding may make no progress for this long.
+	deadline time.Time     // The batch is sent directly at this time, in spite of progress.
+	advances int           // Forwarding has made progress this many times.
 }
 
 // AppendChain is like Append of the same batch at each hop, but sends its bytes only to the first, in parts of
-// partBlocks. If they do not reach a hop in time, it sends them directly. It reports how forwarding to each hop
+// partBlocks. If they stop on their way to a hop, it sends them directly. It reports how forwarding to each hop
 // went, unless something else has failed.
 // It returns nil, and starts nothing, unless each hop is connected to a server that knows chains.
 func AppendChain(hops []Hop, partBlocks int, report func(hop int, p Passage)) *Chain {
@@ -77,7 +84,7 @@ func AppendChain(hops []Hop, partBlocks int, report func(hop int, p Passage)) *C
 	}
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	ch.vec, ch.timer = a.Vec.Retain(), time.AfterFunc(chainTimeout, ch.fallBack)
+	ch.vec, ch.timer = a.Vec.Retain(), time.AfterFunc(chainTimeout, ch.expire)
 	ch.reached[0] = ch.began
 	for i, hop := range hops {
 		if err := ch.expect(i, hop); err != nil {
@@ -143,22 +150,42 @@ func (ch *Chain) send(conn *conn, route []atoll.NodeID) {
 	}
 }
 
-// arrived notes that a hop's server has all parts.
-func (ch *Chain) arrived(hop int, spread time.Duration) {
+// note takes a receipt from a hop's server.
+func (ch *Chain) note(hop int, r receipt) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	if ch.vec == nil {
 		return
 	}
-	ch.spreads[hop] = spread
-	if hop == 0 {
-		took := time.Since(ch.began)
-		ch.timer.Reset(max(min(forwardDelay+2*took, chainTimeout-took), forwardDelay))
+	if r.has(receiptPending) {
+		if hop == ch.firstWaiting() {
+			ch.advance()
+		}
 		return
 	}
-	ch.reached[hop] = time.Now()
-	ch.report(hop, ch.passage(hop))
+	ch.spreads[hop] = r.spread
+	if hop == 0 {
+		ch.patience, ch.deadline = forwardDelay+2*time.Since(ch.began), time.Now().Add(chainTimeout)
+	} else {
+		ch.reached[hop] = time.Now()
+		ch.report(hop, ch.passage(hop))
+	}
+	ch.advance()
 	ch.finishIfReached()
+}
+
+func (ch *Chain) firstWaiting() int { return slices.IndexFunc(ch.reached, time.Time.IsZero) }
+
+// advance restarts the timer after progress.
+func (ch *Chain) advance() {
+	if ch.deadline.IsZero() {
+		return
+	}
+	ch.advances++
+	ch.timer.Reset(min(ch.patience, time.Until(ch.deadline)))
+	if ch.ended.Load() != 0 {
+		ch.timer.Reset(0) // The call above may have undone that of breakChain.
+	}
 }
 
 // passage judges a hop that has sent its receipt.
@@ -172,17 +199,57 @@ func (ch *Chain) passage(hop int) Passage {
 	return PassedWell
 }
 
-// fallBack sends the batch directly to the nodes that still wait for it.
-func (ch *Chain) fallBack() {
+// expire falls back, unless forwarding was only held up by a full link. Pings to both ends of the hop wait in the same
+// queues as its parts, so the hop is blamed only if they return and it has still made no progress.
+func (ch *Chain) expire() {
+	ch.mu.Lock()
+	hop, advances, patience, deadline := ch.firstWaiting(), ch.advances, ch.patience, ch.deadline
+	ch.mu.Unlock()
+	forwarding := hop > 0 && !deadline.IsZero() && ch.ended.Load() == 0
+	answered := forwarding && pingAll(slices.Repeat(ch.conns[hop-1:hop+1], forwardTrips), patience, deadline)
+
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	if ch.vec == nil {
+	if ch.vec == nil || ch.advances != advances {
 		return
 	}
-	ended := ch.ended.Load()
-	if _, ok := ch.spreads[0]; ok && ended == 0 {
-		ch.report(slices.IndexFunc(ch.reached, time.Time.IsZero), NotPassed)
+	switch {
+	case !forwarding || ch.ended.Load() != 0:
+	case answered:
+		ch.report(hop, NotPassed)
+	case !time.Now().Before(deadline):
+		ch.report(hop, PassedSlowly)
 	}
+	ch.fallBack()
+}
+
+// pingAll pings on each connection in turn. It reports whether each answered within patience, and all by the deadline.
+func pingAll(conns []*conn, patience time.Duration, deadline time.Time) bool {
+	for _, c := range conns {
+		timeout := min(patience, time.Until(deadline))
+		if timeout <= 0 || c.roundTrip(timeout) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// roundTrip sends a ping and waits for its answer.
+func (c *conn) roundTrip(timeout time.Duration) error {
+	k, id, _, err := c.register(mPing, 0, nil, nil)
+	if err != nil {
+		return err
+	}
+	c.ping(id)
+	ctx, cancel := context.WithTimeout(c.link.ctx, timeout)
+	defer cancel()
+	_, _, err = c.await(ctx, k)
+	return err
+}
+
+// fallBack sends the batch directly to the nodes that still wait for it.
+func (ch *Chain) fallBack() {
+	ended := ch.ended.Load()
 	for i, conn := range ch.conns {
 		if !ch.reached[i].IsZero() {
 			continue
@@ -203,9 +270,9 @@ func (ch *Chain) finishIfReached() {
 	}
 }
 
-// receipt takes a server's word that it has all parts for an EXPECT.
+// receipt takes a server's word about the parts for an EXPECT.
 func (c *conn) receipt(id uint64, body []byte) error {
-	spread, err := decodeReceipt(body)
+	r, err := decodeReceipt(body)
 	if err != nil {
 		return err
 	}
@@ -215,11 +282,13 @@ func (c *conn) receipt(id uint64, body []byte) error {
 	k := c.waitingLocked(id, mExpect)
 	if k != nil {
 		ch, hop = k.app.chain, k.app.hop
-		k.app.chain = nil
+		if !r.has(receiptPending) {
+			k.app.chain = nil
+		}
 	}
 	c.mu.Unlock()
 	if ch != nil {
-		ch.arrived(hop, spread)
+		ch.note(hop, r)
 	}
 	return nil
 }

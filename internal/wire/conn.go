@@ -258,7 +258,7 @@ func (c *conn) watch(ctx context.Context) {
 			seen, silent = now, 0
 		} else {
 			silent++
-			c.ping()
+			c.ping(0)
 		}
 		if silent > silentTicks {
 			c.kill(fmt.Errorf("reach %s: nothing heard for %v: %w", c.link.o.addr, silentTicks*tick, ErrInterrupted))
@@ -275,9 +275,9 @@ func (c *conn) watch(ctx context.Context) {
 }
 
 // ping sends a frame that the peer answers at once; id 0 belongs to no call.
-func (c *conn) ping() {
+func (c *conn) ping(id uint64) {
 	if p := c.out.begin(0); p != nil {
-		c.out.commit(p, &header{method: mPing}, nil, nil, 0)
+		c.out.commit(p, &header{method: mPing, id: id}, nil, nil, 0)
 		c.out.signal()
 	}
 }

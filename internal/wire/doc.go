@@ -48,7 +48,7 @@
 //
 // Locks: link.mu, conn.mu and sender.mu guard memory work only, and none is
 // taken while another is held. sender.writing comes before sender.mu, and only
-// the writing goroutine waits for it. Chain.mu comes before all of them, and
+// the writing goroutine waits for it. Chain.mu and assembler.mu come before all of them, and
 // appendOrder.mu is held across Node.Append. Objects that hold channels belong to one link or
 // session and are never shared through a process-wide pool, so that a bubble of
 // testing/synctest keeps its own.

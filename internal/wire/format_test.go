@@ -70,9 +70,9 @@ func golden() (names []string, frames map[string][]byte) {
 	frame("features", mHello, true, wb, nil)
 	frame("expect", mExpect, false, ask(mExpect, request{epoch: 5, block: 77, count: 65}), nil)
 	frame("part", mPart, false, partBody(part{seg1, 5, 77, 32, []atoll.NodeID{3, 4}}), pattern(1, 2))
-	receipt := make([]byte, receiptSize)
-	encodeReceipt(receipt, 7)
-	frame("receipt", mPart, true, receipt, nil)
+	pending := make([]byte, receiptSize)
+	encodeReceipt(pending, receipt{spread: 7, flags: receiptPending})
+	frame("receipt", mPart, true, pending, nil)
 	return names, frames
 }
 
@@ -218,11 +218,11 @@ func FuzzBody(f *testing.F) {
 			var h hello
 			h.decode(p)
 		case method(m) == mPart && reply:
-			spread, err := decodeReceipt(p)
+			r, err := decodeReceipt(p)
 			again := make([]byte, receiptSize)
-			encodeReceipt(again, spread)
+			encodeReceipt(again, r)
 			if err == nil && !bytes.HasPrefix(p, again) {
-				t.Fatalf("%x became %v", p, spread)
+				t.Fatalf("%x became %v", p, r)
 			}
 		case method(m) == mPart:
 			var q part

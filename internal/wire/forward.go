@@ -30,7 +30,10 @@ func (c *session) receivePart(h *header, body []byte) error {
 			c.srv.forward(next, p, j.buf, h.dataCRC)
 		}
 	}
-	c.srv.batches.add(&p, j.buf)
+	c.srv.batches.add(c, &p, j.buf)
+	if c.inflow.add(h.payload) {
+		c.srv.batches.reportProgress(c.inflow)
+	}
 	return nil
 }
 

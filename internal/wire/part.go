@@ -51,15 +51,31 @@ func (p *part) decode(b []byte) error {
 }
 
 // receiptSize is the size of the body of an answer of type PART.
-const receiptSize = 8
+const receiptSize = 12
 
-func encodeReceipt(b []byte, spread time.Duration) { le.PutUint64(b, uint64(spread)) }
+// These are the flags of a receipt.
+const (
+	receiptPending = 1 << 0 // The batch is not whole yet, but its forwarder makes progress.
+)
 
-func decodeReceipt(b []byte) (spread time.Duration, err error) {
+// receipt is the body of an answer of type PART.
+type receipt struct {
+	spread time.Duration // This time passed from the first part to the last.
+	flags  uint32
+}
+
+func (r receipt) has(flag uint32) bool { return r.flags&flag != 0 }
+
+func encodeReceipt(b []byte, r receipt) {
+	le.PutUint64(b, uint64(r.spread))
+	le.PutUint32(b[8:], r.flags)
+}
+
+func decodeReceipt(b []byte) (receipt, error) {
 	if len(b) < receiptSize {
-		return 0, shortBody(mPart, len(b))
+		return receipt{}, shortBody(mPart, len(b))
 	}
-	return time.Duration(le.Uint64(b)), nil
+	return receipt{spread: time.Duration(le.Uint64(b)), flags: le.Uint32(b[8:])}, nil
 }
 
 // appendRange appends to dst the slices that hold size bytes of src, after the first skip.

@@ -46,8 +46,10 @@ type session struct {
 	draining atomic.Bool
 	ended    atomic.Bool // no more jobs come
 
-	order    appendOrder
-	hasParts atomic.Bool // A part has begun since the last ping.
+	order     appendOrder
+	hasParts  atomic.Bool // A part has begun since the last ping.
+	inflow    *inflow
+	upstreams map[atoll.CopysetID]upstream // The assembler's lock guards it.
 
 	heard    atomic.Int64 // bytes received
 	lastSeen int64        // of the watcher
@@ -70,7 +72,7 @@ type job struct {
 
 func newSession(s *Server, raw net.Conn) *session {
 	c := &session{
-		srv: s, raw: raw, lastTime: time.Now(),
+		srv: s, raw: raw, lastTime: time.Now(), inflow: new(inflow),
 		jobs: make([]*job, s.o.Requests),
 		free: make(chan *job, s.o.Requests),
 		done: make(chan *Append, s.o.Requests),
