@@ -29,6 +29,7 @@ const (
 	SegmentTables  Name = "segment-tables"
 	Imports        Name = "imports"
 	Copies         Name = "copies"
+	Forwarding     Name = "forwarding"
 )
 
 type kind int
@@ -72,6 +73,8 @@ func table() []row {
 		{SegmentIndexes, cache, 20},
 		{SegmentTables, cache, 20}, // This covers remaps, and what clones and versions have read of segment tables.
 		{Copies, cache, 10},        // This covers what was read from open copies in stores.
+		// Forwarding covers batches that pass between replicas. Nothing waits for it: their senders go around a refusal.
+		{Forwarding, cache, 12},
 		// Imports covers the records that imports sort. They are written out only as more arrive, so the limit is
 		// what requests and buffers always leave.
 		{Imports, cache, 12},

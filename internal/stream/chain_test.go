@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/host/hosttest"
@@ -28,10 +29,11 @@ const (
 // linkedCluster is a fakeCluster with each node in a server of its own. Server 0 has no node.
 type linkedCluster struct {
 	*fakeCluster
-	net   *hosttest.Net
-	views []*Nodes
-	gone  atomic.Int32   // The server of this node refuses requests for it.
-	links [5][5]testLink // The indexes are the server that dials, and its peer.
+	net    *hosttest.Net
+	views  []*Nodes
+	memory [5]*budget.Share
+	gone   atomic.Int32   // The server of this node refuses requests for it.
+	links  [5][5]testLink // The indexes are the server that dials, and its peer.
 }
 
 // testLink counts what is sent, and can delay or damage it.
@@ -103,7 +105,8 @@ func linkCluster(t *testing.T, fake *fakeCluster, old int) *linkedCluster {
 		lookup := func(id atoll.NodeID) (wire.Node, atoll.UUID, bool) {
 			return c.nodes[id], atoll.UUID{}, int32(id) != c.gone.Load()
 		}
-		o := wire.ServerOptions{Listener: l, Lookup: lookup}
+		c.memory[i] = budget.New(1 << 30).Share(budget.Forwarding)
+		o := wire.ServerOptions{Listener: l, Lookup: lookup, Memory: c.memory[i]}
 		if i != old {
 			o.Forward = view.Remote
 		}
@@ -436,5 +439,41 @@ func TestHandshakeOnAFullLinkKeepsChains(t *testing.T) {
 		mustAppend(t, w, 2, 63)
 		c.expectSent(map[string]float64{"12": 0.25, "23": 0.25})
 		c.expectPaused(false)
+	})
+}
+
+func TestChainsWithoutMemoryFanOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLinkedCluster(t, 0)
+		shares := c.memory[1:4]
+		for _, share := range shares {
+			share.Resize(0)
+		}
+		var primaries sync.WaitGroup
+		for at := 1; at <= 3; at++ { // Each is the forwarder of another.
+			primaries.Go(func() {
+				took := c.write(at, 1, largeBlocks)
+				if took > 400*time.Millisecond {
+					t.Errorf("the write at server %d took %v", at, took)
+				}
+			})
+		}
+		primaries.Wait()
+		c.expectSent(map[string]float64{"12": 1, "13": 1, "21": 1, "23": 1, "31": 1, "32": 1})
+
+		c.memory[1].Resize(1 << 20)
+		c.write(0, 1, largeBlocks)
+		c.expectSent(map[string]float64{"01": 1, "12": 1, "03": 1})
+
+		c.memory[2].Resize(200 << 10) // The second part comes while the first is being sent.
+		c.links[2][3].perMiB.Store(int64(150 * time.Millisecond))
+		c.write(1, 1, largeBlocks)
+		c.expectSent(map[string]float64{"12": 1, "23": 0.125, "13": 1})
+		c.expectPaused(false)
+		for _, share := range shares {
+			if share.Used() != 0 {
+				t.Errorf("%d bytes are still held", share.Used())
+			}
+		}
 	})
 }

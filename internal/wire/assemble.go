@@ -9,17 +9,14 @@ import (
 	"github.com/atollstore/atoll/internal/host"
 )
 
-// maxUnexpected bounds the bytes of parts that a server keeps without their EXPECT.
-const maxUnexpected = 16 << 20
-
 var errIncomplete = fmt.Errorf("wait for the parts of a batch: %w", atoll.ErrTimeout)
 
 // assembler puts batches together from their parts, on whichever connections those come.
 type assembler struct {
 	mu         sync.Mutex // mu guards the fields below, and the assemblies in batches.
 	batches    map[batchID]*assembly
-	unexpected int    // The batches without a job hold this many bytes.
-	opened     uint64 // This many assemblies have been opened.
+	unexpected *allowance // It counts the batches without a job.
+	opened     uint64     // This many assemblies have been opened.
 }
 
 type batchID struct {
@@ -28,20 +25,23 @@ type batchID struct {
 	offset  atoll.BlockNo
 }
 
+func (p *part) batchID() batchID { return batchID{replicaID{p.route[0], p.seg}, p.epoch, p.offset} }
+
 // assembly is a batch that lacks parts, or its EXPECT.
 type assembly struct {
 	vec      *host.Vec
 	serial   uint64
 	deadline time.Time
 	session  *session
-	job      *job // job is nil until the EXPECT has come.
+	job      *job   // job is nil until the EXPECT has come.
+	flags    uint32 // The receipt will have these flags.
 
 	first, last time.Time // The first part and the latest came at these times.
 }
 
 // deliver sends the receipt for a whole batch, and completes its job.
 func (b *assembly) deliver() {
-	b.session.sendReceipt(b.job.id, receipt{spread: b.last.Sub(b.first)})
+	b.session.sendReceipt(b.job.id, receipt{spread: b.last.Sub(b.first), flags: b.flags})
 	b.session.complete(b.job, b.vec, nil)
 }
 
@@ -64,7 +64,7 @@ func (as *assembler) expect(c *session, j *job) {
 		c.complete(j, nil, fmt.Errorf("expect block %d of segment %v again: %w", id.offset, id.replica.seg, atoll.ErrBusy))
 		return
 	}
-	as.unexpected -= b.vec.Size()
+	as.unexpected.release(b.vec.Size())
 	b.session, b.job, b.deadline = c, j, time.Now().Add(atoll.RequestTimeout)
 	whole := as.takeWholeLocked(id)
 	as.mu.Unlock()
@@ -73,9 +73,17 @@ func (as *assembler) expect(c *session, j *job) {
 	}
 }
 
+// refused reports whether an earlier part of the batch was not forwarded, which makes this one useless to the next node.
+func (as *assembler) refused(p *part) bool {
+	as.mu.Lock()
+	defer as.mu.Unlock()
+	b := as.batches[p.batchID()]
+	return b != nil && b.flags&receiptRefused != 0
+}
+
 // add keeps a part if it is the next of its batch. Any other is a duplicate, or follows one that was lost.
-func (as *assembler) add(from *session, p *part, buf *host.Buffer) {
-	id := batchID{replicaID{p.route[0], p.seg}, p.epoch, p.offset}
+func (as *assembler) add(from *session, p *part, buf *host.Buffer, refused bool) {
+	id := p.batchID()
 	as.mu.Lock()
 	held, expected := 0, false
 	if b, ok := as.batches[id]; ok {
@@ -85,10 +93,10 @@ func (as *assembler) add(from *session, p *part, buf *host.Buffer) {
 		as.mu.Unlock()
 		return
 	}
-	if !expected {
-		as.unexpected += len(buf.Bytes())
-		for as.unexpected > maxUnexpected {
-			as.evictLocked(id)
+	for !expected && !as.unexpected.take(len(buf.Bytes())) {
+		if !as.evictLocked(id) {
+			as.mu.Unlock()
+			return
 		}
 	}
 	b := as.openLocked(id)
@@ -99,6 +107,9 @@ func (as *assembler) add(from *session, p *part, buf *host.Buffer) {
 	if expected && from != b.session {
 		b.session.noteUpstream(p.seg.Copyset, upstream{from.inflow, b.serial})
 	}
+	if refused {
+		b.flags |= receiptRefused
+	}
 	b.vec.Add(buf, buf.Bytes())
 	whole := as.takeWholeLocked(id)
 	as.mu.Unlock()
@@ -108,8 +119,8 @@ func (as *assembler) add(from *session, p *part, buf *host.Buffer) {
 }
 
 // evictLocked drops the oldest batch without a job, other than keep. That is usually one whose parts came after its
-// sender's fallback. There is one, because no batch alone exceeds maxUnexpected.
-func (as *assembler) evictLocked(keep batchID) {
+// sender's fallback. It reports whether there was one.
+func (as *assembler) evictLocked(keep batchID) bool {
 	var oldest *assembly
 	var oldestID batchID
 	for id, b := range as.batches {
@@ -118,9 +129,13 @@ func (as *assembler) evictLocked(keep batchID) {
 			oldest, oldestID = b, id
 		}
 	}
-	as.unexpected -= oldest.vec.Size()
+	if oldest == nil {
+		return false
+	}
+	as.unexpected.release(oldest.vec.Size())
 	oldest.vec.Release()
 	delete(as.batches, oldestID)
+	return true
 }
 
 func (as *assembler) openLocked(id batchID) *assembly {
@@ -153,7 +168,7 @@ func (as *assembler) abandon(match func(*assembly) bool) {
 			continue
 		}
 		if b.job == nil {
-			as.unexpected -= b.vec.Size()
+			as.unexpected.release(b.vec.Size())
 		} else {
 			failed = append(failed, b)
 		}

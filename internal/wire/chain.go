@@ -170,6 +170,10 @@ func (ch *Chain) note(hop int, r receipt) {
 		ch.reached[hop] = time.Now()
 		ch.report(hop, ch.passage(hop))
 	}
+	if r.has(receiptRefused) {
+		ch.fallBack()
+		return
+	}
 	ch.advance()
 	ch.finishIfReached()
 }

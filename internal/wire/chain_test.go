@@ -14,6 +14,8 @@ import (
 	"github.com/atollstore/atoll/internal/host"
 )
 
+const maxUnexpected = 16 << 20
+
 func partBody(p part) []byte {
 	body := make([]byte, p.size())
 	p.encode(body)
@@ -87,8 +89,9 @@ func TestUnexpectedPartsAreBounded(t *testing.T) {
 		expectHeld := func(want int) {
 			batches.mu.Lock()
 			defer batches.mu.Unlock()
-			if batches.unexpected != want || len(batches.batches) != want>>20 {
-				t.Errorf("%d bytes in %d batches, want %d", batches.unexpected, len(batches.batches), want)
+			held := int(r.server.o.Memory.Used())
+			if held != want || len(batches.batches) != want>>20 {
+				t.Errorf("%d bytes in %d batches, want %d", held, len(batches.batches), want)
 			}
 		}
 		for offset := range atoll.BlockNo(20) {
@@ -164,5 +167,19 @@ func TestLatePartsGiveWayToNewOnes(t *testing.T) {
 			sendFrame(t, forwarder, partFrame(100+i, 0, late, 1))
 		}
 		must(t, expectBatch(t, primary, 0))
+	})
+}
+
+func TestUnexpectedPartBeyondTheBudgetIsDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newChainRig(t)
+		c, memory := rawHello(t, r), r.server.o.Memory
+		memory.Resize(1 << 20)
+		sendFrame(t, c, partFrame(9, 0, make([]byte, 1<<20), 1))
+		if memory.Used() != 0 {
+			t.Errorf("%d bytes are held", memory.Used())
+		}
+		sendFrame(t, c, partFrame(0, 0, pattern(1, 2), 1))
+		must(t, expectBatch(t, c, 0))
 	})
 }

@@ -53,7 +53,8 @@ import (
 // (type 31, id 0), on any connection. When all have come, the server sends an
 // answer of type PART with the id of the EXPECT. Its body has the nanoseconds
 // from the first part to the last (8) and flags (4): bit 0 = parts still come,
-// and another such answer follows. The body of a request PART:
+// and another such answer follows; bit 1 = not forwarded, for lack of memory.
+// The body of a request PART:
 //
 //	 0    16  segment
 //	16     8  epoch

@@ -7,9 +7,6 @@ import (
 	"github.com/atollstore/atoll/internal/host"
 )
 
-// maxForwarding bounds the bytes that a server holds to forward them, to all others together.
-const maxForwarding = 64 << 20
-
 // receivePart reads a part, forwards it if its route goes on, and adds it to its batch.
 func (c *session) receivePart(h *header, body []byte) error {
 	var p part
@@ -25,12 +22,13 @@ func (c *session) receivePart(h *header, body []byte) error {
 		return err
 	}
 	defer j.buf.Release()
-	if len(p.route) > 1 {
+	refused := false
+	if len(p.route) > 1 && !c.srv.batches.refused(&p) {
 		if next, ok := c.srv.o.Forward(p.route[1]); ok {
-			c.srv.forward(next, p, j.buf, h.dataCRC)
+			refused = c.srv.forward(next, p, j.buf, h.dataCRC)
 		}
 	}
-	c.srv.batches.add(c, &p, j.buf)
+	c.srv.batches.add(c, &p, j.buf, refused)
 	if c.inflow.add(h.payload) {
 		c.srv.batches.reportProgress(c.inflow)
 	}
@@ -38,27 +36,28 @@ func (c *session) receivePart(h *header, body []byte) error {
 }
 
 // forward passes a part on to the second node of its route, or drops it if that would mean waiting. The checksum stays
-// the sender's, so that the next node is not blamed for damage in this server.
-func (s *Server) forward(next *Client, p part, buf *host.Buffer, sum uint32) {
+// the sender's, so that the next node is not blamed for damage in this server. It reports whether memory was short.
+func (s *Server) forward(next *Client, p part, buf *host.Buffer, sum uint32) (refused bool) {
 	conn, err := next.forwarding.current()
 	if err != nil {
-		return
+		return false
 	}
 	conn.mu.Lock()
 	conn.mu.total++ // The connection is not idle.
 	conn.mu.Unlock()
 	p.route = p.route[1:]
 	size := len(buf.Bytes())
-	var frame []byte
-	if s.forwarding.Add(int64(size)) <= maxForwarding {
-		frame = conn.out.begin(p.size())
+	if !s.forwarding.take(size) {
+		return true
 	}
+	frame := conn.out.begin(p.size())
 	if frame == nil {
-		s.forwarding.Add(-int64(size))
-		return
+		s.forwarding.release(size)
+		return false
 	}
 	p.encode(frame[headerSize:])
 	buf.Retain()
-	conn.out.commitItem(frame, &header{method: mPart, sum: true, payload: size, dataCRC: sum}, item{buf: buf, held: &s.forwarding})
+	conn.out.commitItem(frame, &header{method: mPart, sum: true, payload: size, dataCRC: sum}, item{buf: buf, held: s.forwarding})
 	conn.out.signal()
+	return false
 }

@@ -7,7 +7,6 @@ import (
 	"runtime"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/host"
 )
@@ -46,8 +45,8 @@ type item struct {
 	buf  *host.Buffer
 	cost int // told by flush once it is written
 
-	skip, size int           // The payload is this range of vec.
-	held       *atomic.Int64 // If it is not nil, it counts size until the frame is written or dropped.
+	skip, size int        // The payload is this range of vec.
+	held       *allowance // If it is not nil, it counts size until the frame is written or dropped.
 }
 
 // gatherSize is how much is copied together for a connection that cannot write
@@ -260,7 +259,7 @@ func release(items []item) {
 		items[i].vec.Release()
 		items[i].buf.Release()
 		if items[i].held != nil {
-			items[i].held.Add(-int64(items[i].size))
+			items[i].held.release(items[i].size)
 		}
 		items[i] = item{}
 	}

@@ -7,10 +7,10 @@ import (
 	"log/slog"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
@@ -26,6 +26,8 @@ type ServerOptions struct {
 	// Forward finds a node of another member of the cluster, and must be quick too. If it is nil, the server takes no
 	// part in chains.
 	Forward func(atoll.NodeID) (*Client, bool)
+	// Memory counts and limits the parts that no connection's window does. If it is nil, they get defaultMemory.
+	Memory *budget.Share
 
 	Window   int           // bytes outstanding per connection; 0 = 64 MiB
 	Requests int           // requests outstanding per connection; 0 = 1024
@@ -59,6 +61,9 @@ func (o *ServerOptions) setDefaults() {
 	span(&o.Idle, 30*time.Second)
 	span(&o.Stall, 10*time.Second)
 	span(&o.Drain, 2*time.Second)
+	if o.Memory == nil {
+		o.Memory = budget.NewShare(budget.Forwarding, defaultMemory)
+	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
@@ -71,7 +76,7 @@ type Server struct {
 	done chan struct{} // closed by Close
 
 	batches    assembler
-	forwarding atomic.Int64 // This many bytes of parts are queued for other servers, or being written.
+	forwarding *allowance // It counts the parts that are queued for other servers, or being written.
 
 	mu struct {
 		sync.Mutex // guards the fields below
@@ -85,6 +90,7 @@ func Serve(o ServerOptions) *Server {
 	o.setDefaults()
 	s := &Server{o: o, done: make(chan struct{})}
 	s.mu.sessions = make(map[*session]struct{})
+	s.forwarding, s.batches.unexpected = divideMemory(o.Memory)
 	s.wg.Go(s.accept)
 	s.wg.Go(s.watch)
 	return s
@@ -120,6 +126,8 @@ func (s *Server) Close() error {
 	s.wg.Wait()
 	hurry.Stop()
 	s.batches.abandon(func(*assembly) bool { return true })
+	s.forwarding.part.Leave()
+	s.batches.unexpected.part.Leave()
 	if err != nil && !errors.Is(err, net.ErrClosed) {
 		return fmt.Errorf("close listener %v: %w", s.o.Listener.Addr(), err)
 	}
