@@ -1,7 +1,9 @@
 package stream
 
 import (
+	"bytes"
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -49,4 +51,42 @@ func TestReadNearestLeavesOnlyADiskThatHangs(t *testing.T) {
 			t.Errorf("%d reads wait for a disk that hangs", local.fetched.Load()/size)
 		}
 	})
+}
+
+// Each fault strikes two replicas while a request is on its way, so it meets whichever is asked first, and second.
+func TestReadNearestSurvivesAFaultAtEachHop(t *testing.T) {
+	faults := map[string]func(c *linkedCluster, id atoll.NodeID){
+		"request cut": func(c *linkedCluster, id atoll.NodeID) { c.net.Cut("host0", c.State().Nodes[id].Host) },
+		"answer cut":  func(c *linkedCluster, id atoll.NodeID) { c.net.Cut(c.State().Nodes[id].Host, "host0") },
+		"killed":      func(c *linkedCluster, id atoll.NodeID) { c.net.Kill(c.State().Nodes[id].Host) },
+		"failed disk": func(c *linkedCluster, id atoll.NodeID) { c.nodes[id].fail(atoll.ErrIO) },
+	}
+	for name, fault := range faults {
+		for spared := atoll.NodeID(1); spared <= 3; spared++ {
+			t.Run(fmt.Sprint(name, spared), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := newLinkedCluster(t, 0)
+					w := c.writer(func(o *WriterOptions) { o.Nodes, o.Policy.Segment = c.views[0], 4096 })
+					var e Entry
+					payload(&e, 7, 16)
+					if err := w.Append(t.Context(), &e); err != nil {
+						t.Fatal(err)
+					}
+					w.Close(t.Context())
+					want, got := make([]byte, 16*atoll.BlockSize), make([]byte, 16*atoll.BlockSize)
+					if err := c.nodes[spared].Read(t.Context(), e.seg, e.first, want); err != nil {
+						t.Fatal(err)
+					}
+					time.AfterFunc(time.Microsecond, func() {
+						fault(c, spared%3+1)
+						fault(c, (spared+1)%3+1)
+					})
+					err := c.views[0].ReadNearest(t.Context(), e.seg, e.first, got, nil)
+					if err != nil || !bytes.Equal(got, want) {
+						t.Errorf("the read differs from the replica; error: %v", err)
+					}
+				})
+			})
+		}
+	}
 }
