@@ -41,6 +41,7 @@ type testLink struct {
 	sent          atomic.Int64
 	slow, damages atomic.Bool
 	perMiB        atomic.Int64 // Each MiB is delayed for this duration.
+	lag           atomic.Int64 // Each write is delayed for this duration.
 }
 
 type linkedNet struct {
@@ -63,6 +64,7 @@ func (c linkedConn) Write(p []byte) (int, error) {
 		time.Sleep(20 * time.Duration(len(p)) * time.Second / linkRate)
 	}
 	time.Sleep(time.Duration(c.link.perMiB.Load() * int64(len(p)) >> 20))
+	time.Sleep(time.Duration(c.link.lag.Load()))
 	if c.link.damages.Load() && len(p) > atoll.BlockSize {
 		p = bytes.Clone(p)
 		p[len(p)/2]++
@@ -462,6 +464,7 @@ func TestChainsWithoutMemoryFanOut(t *testing.T) {
 		c.expectSent(map[string]float64{"12": 1, "13": 1, "21": 1, "23": 1, "31": 1, "32": 1})
 
 		c.memory[1].Resize(1 << 20)
+		c.links[0][1].perMiB.Store(int64(time.Millisecond)) // The other requests leave before the parts.
 		c.write(0, 1, largeBlocks)
 		c.expectSent(map[string]float64{"01": 1, "12": 1, "03": 1})
 
@@ -469,6 +472,12 @@ func TestChainsWithoutMemoryFanOut(t *testing.T) {
 		c.links[2][3].perMiB.Store(int64(150 * time.Millisecond))
 		c.write(1, 1, largeBlocks)
 		c.expectSent(map[string]float64{"12": 1, "23": 0.125, "13": 1})
+
+		c.memory[2].Resize(2 << 20)
+		c.links[2][3].perMiB.Store(0)
+		c.links[1][3].lag.Store(int64(30 * time.Millisecond)) // The last node gets parts before their request.
+		c.write(1, 1, 63)
+		c.expectSent(map[string]float64{"12": 0.25, "23": 0.25, "13": 0.25})
 		c.expectPaused(false)
 		for _, share := range shares {
 			if share.Used() != 0 {

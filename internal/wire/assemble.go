@@ -2,12 +2,16 @@ package wire
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
 )
+
+// maxDropped bounds how many batches a server remembers to have dropped.
+const maxDropped = 256
 
 var errIncomplete = fmt.Errorf("wait for the parts of a batch: %w", atoll.ErrTimeout)
 
@@ -17,6 +21,7 @@ type assembler struct {
 	batches    map[batchID]*assembly
 	unexpected *allowance // It counts the batches without a job.
 	opened     uint64     // This many assemblies have been opened.
+	dropped    []batchID  // These batches have lately lost parts for lack of memory.
 }
 
 type batchID struct {
@@ -67,6 +72,9 @@ func (as *assembler) expect(c *session, j *job) {
 	as.unexpected.release(b.vec.Size())
 	b.session, b.job, b.deadline = c, j, time.Now().Add(atoll.RequestTimeout)
 	whole := as.takeWholeLocked(id)
+	if !whole && slices.Contains(as.dropped, id) {
+		c.sendReceipt(j.id, receipt{flags: receiptPending | receiptRefused})
+	}
 	as.mu.Unlock()
 	if whole {
 		b.deliver()
@@ -95,6 +103,7 @@ func (as *assembler) add(from *session, p *part, buf *host.Buffer, refused bool)
 	}
 	for !expected && !as.unexpected.take(len(buf.Bytes())) {
 		if !as.evictLocked(id) {
+			as.noteDroppedLocked(id)
 			as.mu.Unlock()
 			return
 		}
@@ -135,7 +144,15 @@ func (as *assembler) evictLocked(keep batchID) bool {
 	as.unexpected.release(oldest.vec.Size())
 	oldest.vec.Release()
 	delete(as.batches, oldestID)
+	as.noteDroppedLocked(oldestID)
 	return true
+}
+
+func (as *assembler) noteDroppedLocked(id batchID) {
+	if len(as.dropped) == maxDropped {
+		as.dropped = as.dropped[1:]
+	}
+	as.dropped = append(as.dropped, id)
 }
 
 func (as *assembler) openLocked(id batchID) *assembly {

@@ -157,25 +157,28 @@ func (ch *Chain) note(hop int, r receipt) {
 	if ch.vec == nil {
 		return
 	}
-	if r.has(receiptPending) {
-		if hop == ch.firstWaiting() {
-			ch.advance()
-		}
-		return
+	whole := !r.has(receiptPending)
+	if whole {
+		ch.arrived(hop, r.spread)
 	}
-	ch.spreads[hop] = r.spread
+	switch {
+	case r.has(receiptRefused):
+		ch.fallBack()
+	case whole || hop == ch.firstWaiting():
+		ch.advance()
+		ch.finishIfReached()
+	}
+}
+
+// arrived notes that a hop's server has all parts.
+func (ch *Chain) arrived(hop int, spread time.Duration) {
+	ch.spreads[hop] = spread
 	if hop == 0 {
 		ch.patience, ch.deadline = forwardDelay+2*time.Since(ch.began), time.Now().Add(chainTimeout)
-	} else {
-		ch.reached[hop] = time.Now()
-		ch.report(hop, ch.passage(hop))
-	}
-	if r.has(receiptRefused) {
-		ch.fallBack()
 		return
 	}
-	ch.advance()
-	ch.finishIfReached()
+	ch.reached[hop] = time.Now()
+	ch.report(hop, ch.passage(hop))
 }
 
 func (ch *Chain) firstWaiting() int { return slices.IndexFunc(ch.reached, time.Time.IsZero) }

@@ -52,8 +52,8 @@ import (
 // EXPECT (type 30) is an APPEND of count blocks that come in frames of PART
 // (type 31, id 0), on any connection. When all have come, the server sends an
 // answer of type PART with the id of the EXPECT. Its body has the nanoseconds
-// from the first part to the last (8) and flags (4): bit 0 = parts still come,
-// and another such answer follows; bit 1 = not forwarded, for lack of memory.
+// from the first part to the last (8) and flags (4): bit 0 = parts are missing,
+// and another such answer follows; bit 1 = parts were dropped for lack of memory.
 // The body of a request PART:
 //
 //	 0    16  segment

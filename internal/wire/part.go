@@ -55,8 +55,8 @@ const receiptSize = 12
 
 // These are the flags of a receipt.
 const (
-	receiptPending = 1 << 0 // The batch is not whole yet, but its forwarder makes progress.
-	receiptRefused = 1 << 1 // The server had no memory to forward the batch.
+	receiptPending = 1 << 0 // The batch is not whole yet. Alone, this flag says that its forwarder makes progress.
+	receiptRefused = 1 << 1 // The server had no memory to keep or to forward some parts.
 )
 
 // receipt is the body of an answer of type PART.
