@@ -64,7 +64,7 @@ func (w *world) episode(trouble func(*world)) {
 	w.undo = nil
 	concurrently(w.media, (*medium).pause)
 	w.checkRecovery()
-	w.noteReplicaReads()
+	w.noteDataPaths()
 }
 
 // rest leaves the media without clients until idle servers compact them, and strikes while they may be at it.

@@ -130,8 +130,14 @@ func TestFixedSeeds(t *testing.T) {
 	if replayed < twice-1 {
 		t.Errorf("%d of %d seeds replay in another process", replayed, twice)
 	}
+	dataPaths := []string{"chained write", "replica read"}
+	for _, path := range dataPaths {
+		if !covered[path] {
+			t.Errorf("no seed has a %s", path)
+		}
+	}
 	// Any change of the product changes the histories, so no seed is sure to cover a certain feature.
-	if want := len(actions) + len(faults); len(covered) < want {
+	if want := len(actions) + len(faults) + len(dataPaths); len(covered) < want {
 		t.Errorf("the seeds cover %q, want at least %d", slices.Sorted(maps.Keys(covered)), want)
 	}
 }
