@@ -28,7 +28,7 @@ import (
 
 const (
 	// farWrite is the most that one request reads or writes, on a mount that began
-	// with a relay.
+	// with a relay. One that reads from replicas reads up to maxTransfer.
 	farWrite = 128 << 10
 	// farMessage is the longest message, and farReaders how many the relay handles at once.
 	farMessage = farWrite + 8192
@@ -87,7 +87,11 @@ func Relay(conn net.Conn, dir string, o Options) (*Mount, error) {
 
 func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	o.defaults(dir)
-	e, err := mountEndpoint(dir, o, farWrite)
+	maxRead := farWrite
+	if o.Replicas != nil { // The primary has to agree; see allowLargeReads.
+		maxRead = maxTransfer
+	}
+	e, err := mountEndpoint(dir, o, maxRead)
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", dir, err)
 	}

@@ -2,6 +2,11 @@ package fuse
 
 import (
 	"context"
+	"encoding/binary"
+	"os"
+	"unsafe"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/locate"
@@ -13,6 +18,15 @@ type Locations struct {
 	Server  *locate.Server
 	Handle  atoll.UUID // Handle is that of the relay's Replicas.
 	Locator volume.Locator
+}
+
+// allowLargeReads changes the answer to INIT for a relay that reads from replicas, since each READ costs it a round
+// trip. The library derives the limit of reads from that of writes, which stays.
+func (c *remote) allowLargeReads(answer []byte) {
+	const maxPagesAt = replyHeader + int(unsafe.Offsetof(gofuse.InitOut{}.MaxPages))
+	if c.o.Locations != nil && len(answer) >= maxPagesAt+2 {
+		binary.NativeEndian.PutUint16(answer[maxPagesAt:], uint16(maxTransfer/os.Getpagesize()))
+	}
 }
 
 // offerLocations answers the relay's requests for locations until withdraw is called.

@@ -27,7 +27,7 @@ const replicaMemoryWait = time.Second
 type Replicas struct {
 	Reader   *locate.Reader
 	Handle   atoll.UUID // Handle names the mount at the primary.
-	MinBytes int        // Smaller reads are forwarded, unless they are as large as the kernel makes them.
+	MinBytes int        // Smaller reads are forwarded, unless they reach farWrite, the limit of some mounts.
 	Memory   *budget.Share
 	Count    func(bytes int)
 }
@@ -61,11 +61,8 @@ func (all *replicaReads) stop() {
 
 // startReplicaRead reports whether it has taken over a request of the kernel.
 func (r *relay) startReplicaRead(p []byte) bool {
-	from := r.m.replicas
-	if from == nil || opcode(p) != opRead || len(p) < int(userRequestSize(opRead)) {
-		return false
-	}
-	if int(replySize(opRead, p)) < min(from.MinBytes, farWrite) || !from.Reader.ShouldTry() {
+	from, size := r.m.replicas, readSize(p)
+	if from == nil || size == 0 || size < min(from.MinBytes, farWrite) || !from.Reader.ShouldTry() {
 		return false
 	}
 	request := slices.Clone(p)

@@ -88,6 +88,14 @@ func asUnlock(p []byte, errno unix.Errno) bool {
 
 func nodeID(p []byte) uint64 { return binary.NativeEndian.Uint64(p[16:]) }
 
+// readSize returns how many bytes a READ asks for, and 0 for any other request.
+func readSize(p []byte) int {
+	if opcode(p) != opRead || len(p) < int(userRequestSize(opRead)) {
+		return 0
+	}
+	return int(replySize(opRead, p))
+}
+
 // changedNode returns the node that a request changes: for most, the one that it is sent to.
 func changedNode(p []byte) uint64 {
 	if opcode(p) == opCopyRange {

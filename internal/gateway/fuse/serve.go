@@ -21,6 +21,9 @@ import (
 // the listener disconnects a dead one.
 const relayStall = time.Hour
 
+// maxLargeReads bounds the memory of the answers that wait for a slow link to a relay.
+const maxLargeReads = 16
+
 // remote is the server's end of a relay's connection.
 type remote struct {
 	f        *fs.FS
@@ -51,7 +54,8 @@ type remote struct {
 	ended   chan struct{} // ended is closed when reading has ended.
 	over    chan struct{} // over is closed when Serve returns.
 
-	calls pendingCalls
+	calls      pendingCalls
+	largeReads chan struct{} // This has an element for each running READ of more than farWrite bytes.
 
 	stopLocating func() // This returns once no request for locations runs or comes.
 }
@@ -62,7 +66,7 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 	o.far = true
 	o.defaults(o.Name)
 	c := &remote{
-		f: f, o: o, conn: conn, holds: map[uint64]uint64{},
+		f: f, o: o, conn: conn, holds: map[uint64]uint64{}, largeReads: make(chan struct{}, maxLargeReads),
 		pausing: make(chan struct{}), stopped: make(chan struct{}), ended: make(chan struct{}), over: make(chan struct{}),
 	}
 	c.pause = sync.OnceFunc(func() { close(c.pausing) })
@@ -172,6 +176,10 @@ func (c *remote) dispatch(p []byte) error {
 	buf := host.Alloc(len(p))
 	copy(buf.Bytes(), p)
 	c.requests.Go(func() {
+		if readSize(buf.Bytes()) > farWrite {
+			c.largeReads <- struct{}{}
+			defer func() { <-c.largeReads }()
+		}
 		c.responder.handle(buf.Bytes())
 		answered()
 		buf.Release()
@@ -201,6 +209,7 @@ func (c *remote) begin(init []byte, t *ticket) error {
 	case err == nil && t != nil:
 		err = send(c.conn, controlMessage{Kind: kindResumed}.reply())
 	case err == nil:
+		c.allowLargeReads(answer)
 		err = send(c.conn, answer)
 	}
 	c.sending.Unlock()
