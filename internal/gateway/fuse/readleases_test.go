@@ -97,6 +97,25 @@ func TestRereadNeedsNoRequests(t *testing.T) {
 	}
 }
 
+func TestRereadRenewsEachNameWithOneRequest(t *testing.T) {
+	tiertest.Standard(t)
+	const files, forRoot = 20, 4
+	m := newPrimary(t).mountCounted(t, false, Options{})
+	for n := range files {
+		no(t, putByte(numbered(m.Dir(), n), n))
+	}
+	reread := func() { shell(t, m.Dir(), "grep -rc '' .") }
+	m.awaitCount(t, 0, reread)
+	m.awaitCount(t, files+forRoot, func() {
+		<-time.After(fs.LeaseSpan) // The kernel's clock ends the leases.
+		reread()
+		reread()
+	})
+	if n := m.requests[opLookup].Load(); n < files {
+		t.Errorf("only %d of %d names have expired", n, files)
+	}
+}
+
 func TestCreateNeedsFewRequests(t *testing.T) {
 	m, n := newPrimary(t).mountCounted(t, false, Options{}), 0
 	dir := m.Dir() + "/a/b/c/d"
