@@ -50,7 +50,7 @@ func (s *responder) locate(ctx context.Context, request locate.Request, locator 
 	if inVersion || r.life.Err() != nil {
 		return locate.Piece{}
 	}
-	if r.asks && r.c.AwaitOtherReplays() != nil {
+	if r.asks && r.c.OtherReplayDue() { // The forwarded READ waits. A late answer here would end all readers' connection.
 		return locate.Piece{}
 	}
 	ctx, cancel := context.WithCancel(ctx)

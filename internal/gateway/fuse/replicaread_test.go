@@ -18,6 +18,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/locate"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
 // locateAsHole is a volume.Locator whose extents are read without nodes.
@@ -78,5 +79,27 @@ func TestRoundTripsOfLargeDirectRead(t *testing.T) {
 				t.Error("the data differ from what was written")
 			}
 		})
+	}
+}
+
+func TestLookupDoesNotWaitForReplays(t *testing.T) {
+	p := newPrimary(t)
+	crashed := p.f.Attach(fs.ClientOptions{Hold: true, Session: &fs.SessionOptions{Journal: true, Pause: func() {}}})
+	a, err := crashed.Make(fs.Root, "x", fs.Make{})
+	no(t, err)
+	no(t, crashed.Write(t.Context(), a.Ino, bytes.Repeat([]byte{1}, farWrite), 0, false))
+	_, err = crashed.Checkpoint(t.Context(), true, always)
+	no(t, err)
+	located := func() bool {
+		s := &responder{raw: &raw{c: p.f.Attach(fs.ClientOptions{}), asks: true, life: t.Context()}, usage: new(Usage)}
+		defer s.raw.c.Close()
+		return s.locate(t.Context(), locate.Request{Item: a.Ino, Size: farWrite}, locateAsHole).Runs != nil
+	}
+	if !located() {
+		t.Fatal("a stored file is not located")
+	}
+	p.crash()
+	if located() {
+		t.Error("the lookup has outwaited or ignored the replay of another mount")
 	}
 }

@@ -271,14 +271,22 @@ func (c *Client) AwaitReplays() error {
 // AwaitOtherReplays is called before a mount reads. A replay passes through older states of its files, and may be
 // repeated after this mount has resumed or recovered.
 func (c *Client) AwaitOtherReplays() error {
-	for _, o := range c.f.clients.all() {
-		for c.isOtherMount(o) && o.replayDue() {
-			if err := c.f.pollRecoveries(); err != nil {
-				return err
-			}
+	for c.OtherReplayDue() {
+		if err := c.f.pollRecoveries(); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// OtherReplayDue reports whether AwaitOtherReplays would wait.
+func (c *Client) OtherReplayDue() bool {
+	for _, o := range c.f.clients.all() {
+		if c.isOtherMount(o) && o.replayDue() {
+			return true
+		}
+	}
+	return false
 }
 
 // replayDue reports whether a session may yet replay requests that had an answer.
