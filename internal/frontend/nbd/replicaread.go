@@ -3,6 +3,7 @@ package nbd
 import (
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -26,7 +27,16 @@ func (f *remoteDevice) readReplica(p []byte, off int64) bool {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(f.life, atoll.RequestTimeout) // Forwarding must fit into a guest's timeout too.
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
 	defer cancel()
+	watcher.Go(func() {
+		select {
+		case <-f.Done(): // The read is retried at the next primary.
+			cancel()
+		case <-ctx.Done():
+		}
+	})
 	piece, ok := r.Read(ctx, locate.Request{Volume: a.Volume, Handle: a.ID, Item: a.Generation, Off: off, Size: len(p)}, p)
 	if !ok || piece.Size != len(p) {
 		r.dense.Store(false)
