@@ -59,7 +59,8 @@ func (b *versionsBench) claims(ctx context.Context) (err error) {
 		for _, kind := range claimKinds() {
 			var claim cleanups
 			took, err := d.mountClaim(ctx, fmt.Sprint(kind.name, round), kind, &claim)
-			if claim.run(&err); err != nil {
+			claim.run(&err)
+			if err != nil {
 				return err
 			}
 			b.table.add("bind and mount, "+kind.name, "ms", goal{most: 2000}, ms(took))

@@ -50,7 +50,8 @@ func startRelay() (*relay, error) {
 }
 
 func (r *relay) close() (err error) {
-	if r.stopped.Store(true); r.done != nil {
+	r.stopped.Store(true)
+	if r.done != nil {
 		err = <-r.done
 	}
 	for _, host := range r.hosts {

@@ -226,7 +226,8 @@ func (b *versionsBench) s3Uploads(ctx context.Context) (err error) {
 		var peak float64
 		for i, server := range d.servers {
 			own := memory(server)
-			if peak = max(peak, own); own == 0 {
+			peak = max(peak, own)
+			if own == 0 {
 				err = errors.Join(err, fmt.Errorf("%s has ended", serverName(i)))
 				return
 			}

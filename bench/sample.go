@@ -16,7 +16,8 @@ func (h histogram) percentile(thousandths int64) time.Duration {
 		total += n
 	}
 	for _, latency := range slices.Sorted(maps.Keys(h)) {
-		if seen += h[latency]; seen*1000 >= total*thousandths {
+		seen += h[latency]
+		if seen*1000 >= total*thousandths {
 			return latency
 		}
 	}

@@ -96,7 +96,8 @@ func (n *Nemesis) cutPrimaryOneWay(context.Context) (string, undo, error) {
 // leaderAndFollower returns etcd's leader and another controller. One of them is the primary.
 func (n *Nemesis) leaderAndFollower(ctx context.Context) (leader, follower *Server, err error) {
 	leader, err = n.c.EtcdLeader(ctx)
-	if follower = n.Registers.primary; follower == leader {
+	follower = n.Registers.primary
+	if follower == leader {
 		follower = n.any(n.c.controllers(leader))
 	}
 	return leader, follower, err

@@ -81,7 +81,8 @@ type extentClient struct {
 
 func (e *extentClient) step(ctx context.Context) error {
 	err := e.connect(ctx)
-	if e.steps++; err == nil && e.steps%8 == 1 {
+	e.steps++
+	if err == nil && e.steps%8 == 1 {
 		err = e.rewrite(ctx)
 	}
 	for i := 0; i < 4 && err == nil; i++ {

@@ -158,7 +158,8 @@ func (r *Registers) work(ctx context.Context, c *registerClient, conn registerCo
 		if err != nil || c.writer && rand.N(4) == 0 {
 			conn.disconnect()
 		}
-		if rest = readPause; err != nil || c.writer {
+		rest = readPause
+		if err != nil || c.writer {
 			rest = writePause
 		}
 		if c.writer && c.medium == registerQuiet {

@@ -115,7 +115,8 @@ func (r *Registers) staleReads(all []op) error {
 		if o.write || i < 0 {
 			continue
 		}
-		if stale++; stale == 1 {
+		stale++
+		if stale == 1 {
 			w := writes[i]
 			example = fmt.Sprintf("%s asked at %s and got %d, which %s had replaced with %d by %s",
 				r.clients[o.client].name, r.clock(o.call), o.stamp, r.clients[w.client].name, w.stamp, r.clock(w.ret))

@@ -48,7 +48,8 @@ func (c *registerClient) waits(end int64) (all []span) {
 		if c.writer && !retrying { // A reader's failures are not recorded, so its last success counts.
 			from = o.call
 		}
-		if retrying = o.unknown(); !retrying {
+		retrying = o.unknown()
+		if !retrying {
 			all = append(all, span{from, min(o.ret, end)})
 			from = o.ret
 		}

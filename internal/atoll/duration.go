@@ -78,7 +78,8 @@ func ParseSpan(text string) (Span, error) {
 		default:
 			nanoseconds.Add(nanoseconds, wholeUnits(value, int64(unit)))
 		}
-		if rest = strings.TrimSpace(rest); rest == "" {
+		rest = strings.TrimSpace(rest)
+		if rest == "" {
 			break
 		}
 	}

@@ -131,7 +131,8 @@ func (v *Volume) findGateways(ctx context.Context, described *atollv1.Volume) {
 	}
 	// A list of volumes is not forwarded, so it has the addresses of the server that answers.
 	listed, err := v.api.Load().Volumes.ListVolumes(ctx, &atollv1.ListVolumesRequest{Limit: 1})
-	if complete = complete && err == nil; err == nil && len(listed.Volumes) > 0 {
+	complete = complete && err == nil
+	if err == nil && len(listed.Volumes) > 0 {
 		own := parseURLs(listed.Volumes[0].Urls)
 		sockets = append(sockets, slices.DeleteFunc(own, func(a nbd.Address) bool { return a.Network != "unix" })...)
 	}

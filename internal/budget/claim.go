@@ -141,7 +141,8 @@ func (c *Claim) Set(total int64) {
 		}
 		return
 	}
-	if s.set(c, total); s.mu.overdraft == c && total == 0 {
+	s.set(c, total)
+	if s.mu.overdraft == c && total == 0 {
 		s.mu.overdraft = nil
 	}
 	s.wake()

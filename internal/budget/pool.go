@@ -148,7 +148,8 @@ func (p *Pool) balance(u usage) time.Duration {
 		p.nextCycle = u.cycle + 2 // A GC cycle in progress still counts what was dropped.
 	}
 	growth := after - p.cached
-	if p.cached = after; growth > p.usable/128 {
+	p.cached = after
+	if growth > p.usable/128 {
 		return balanceSoon
 	}
 	return balanceEvery

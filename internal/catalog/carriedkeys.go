@@ -127,7 +127,8 @@ func (in *KeyImport) put(ctx context.Context, carried CarriedKey, k AccessKey, l
 	if err != nil {
 		return fmt.Errorf("access key %.20q: %w", k.ID, err)
 	}
-	if in.have[k.ID] = k; isNew {
+	in.have[k.ID] = k
+	if isNew {
 		in.perUser[k.User]++
 	}
 	return nil

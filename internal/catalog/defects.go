@@ -66,7 +66,8 @@ func (c *Catalog) SetDefect(ctx context.Context, k DefectKey, d Defect) error {
 	if others >= MaxDefects {
 		return fmt.Errorf("record %s of medium %v: %d are recorded: %w", k.Code, k.Medium, others, atoll.ErrTooLarge)
 	}
-	if d.Detail = cutText(d.Detail); d.Since.IsZero() {
+	d.Detail = cutText(d.Detail)
+	if d.Since.IsZero() {
 		d.Since = now()
 	}
 	w, key := c.mark(), defectKey(k)

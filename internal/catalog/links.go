@@ -63,7 +63,8 @@ func (st *State) Links() Links {
 	}
 	var servers, responsive []*Process
 	for _, p := range st.Processes {
-		if servers = append(servers, &p); p.Responsive() {
+		servers = append(servers, &p)
+		if p.Responsive() {
 			responsive = append(responsive, &p)
 		}
 	}

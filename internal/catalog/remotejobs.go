@@ -101,7 +101,8 @@ func (c *Catalog) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, err
 	if len(c.State().RemoteJobs) >= MaxRemoteJobs {
 		return RemoteJob{}, fmt.Errorf("start a %s job: a cluster can have %d: %w", j.Kind, MaxRemoteJobs, atoll.ErrTooLarge)
 	}
-	if j.Created = now(); j.ID == "" {
+	j.Created = now()
+	if j.ID == "" {
 		j.ID = string(j.Kind) + "-" + c.mark()[:10]
 	}
 	firstCopy := j.Kind == JobCopy && c.State().RemoteCopies[RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}].Last.ID == ""

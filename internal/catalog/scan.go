@@ -57,7 +57,8 @@ func (c *Catalog) walk(ctx context.Context, all Scan, pinned bool, fn func([]Key
 		if first == 0 {
 			first = rev
 		}
-		if seen += len(page); len(page) < next.Limit || seen == all.Limit {
+		seen += len(page)
+		if len(page) < next.Limit || seen == all.Limit {
 			return first, nil
 		}
 		size := 0

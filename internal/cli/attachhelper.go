@@ -152,7 +152,8 @@ func (a *App) openAttachment(ctx context.Context, c *api.Client, volume string, 
 		if err != nil {
 			return nil, err
 		}
-		if options.Version = findVersion(list, s.Version).GetNumber(); options.Version == 0 {
+		options.Version = findVersion(list, s.Version).GetNumber()
+		if options.Version == 0 {
 			return nil, fmt.Errorf("version %q of volume %q: %w", s.Version, s.Name, atoll.ErrNotExist)
 		}
 	}

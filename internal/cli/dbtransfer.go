@@ -48,7 +48,8 @@ with gzip, xz, zstd or bzip2.`,
 		Example: "  atoll db import dump.rdb db0\n  atoll db import /var/lib/redis/appendonlydir db3 --db 3\n  atoll db import dump.rdb.zst todo --overwrite",
 		Args:    exactArgs(2, "a file or directory (or -) and a name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if q.Name = args[1]; !cmd.Flags().Changed("db") {
+			q.Name = args[1]
+			if !cmd.Flags().Changed("db") {
 				q.Number = -1
 			} else if q.Number < 0 {
 				return client.Usagef("--db %d: want the number of one of Redis's databases", q.Number)
@@ -216,12 +217,14 @@ func (a *App) sendFiles(ctx context.Context, conn transferConn, sources []Source
 	})
 	keep := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	sent, err := copyFiles(conn.Conn, sources, p)
-	if res.Bytes = sent; !keep() {
+	res.Bytes = sent
+	if !keep() {
 		err = context.Cause(ctx)
 	}
 	if err == nil {
 		_ = conn.End() // the listener learns of a failure
-		if listener.Wait(); errors.Is(refused, dbtransfer.ErrBroken) {
+		listener.Wait()
+		if errors.Is(refused, dbtransfer.ErrBroken) {
 			return api.WithHint(fmt.Errorf("%w; %w", refused, errUnknownOutcome), "look at the database, or import again with --overwrite")
 		}
 		return refused
@@ -242,7 +245,8 @@ func copyFiles(conn *dbtransfer.Conn, sources []Source, p *client.Progress) (sen
 			return sent, err
 		}
 		n, err := io.CopyBuffer(conn, progressReader{src.Reader, p}, buffer)
-		if sent += n; err != nil {
+		sent += n
+		if err != nil {
 			return sent, fmt.Errorf("%s: %w", src.name, err)
 		}
 	}
@@ -277,7 +281,8 @@ If hash fields expire, the file needs Redis 7.4, or with --valkey Valkey 9.`,
 		Example: "  atoll db export db0 dump.rdb\n  atoll db export todo@monday monday.rdb.zst",
 		Args:    exactArgs(2, "a name and a file (or -)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if q.Name = args[0]; q.Number < 0 {
+			q.Name = args[0]
+			if q.Number < 0 {
 				return client.Usagef("--db %d: want the number of one of Redis's databases", q.Number)
 			}
 			f, res := FileFlags{Path: args[1]}, dbTransferResult{Name: args[0], Path: args[1]}

@@ -155,7 +155,8 @@ func (f *FileFlags) compressByName() error {
 
 // compress sets the file's compression.
 func (f *FileFlags) compress(c diskimage.Compression) error {
-	if f.compression = c; c != "" && f.resume {
+	f.compression = c
+	if c != "" && f.resume {
 		return client.Usagef("a compressed export cannot be resumed; omit --resume, or compress the file afterwards")
 	}
 	return nil

@@ -89,7 +89,8 @@ func (s Source) reach(p *client.Progress) func(done, total int64) {
 func (a *App) copyDisk(ctx context.Context, d transfer.Disk, src Source, o transfer.Options) (_ transfer.Result, err error) {
 	p := a.NewProgress(src.name, max(src.Size, 0))
 	defer func() { p.End(err) }()
-	if o.Progress = p.Add; src.compressedFile() {
+	o.Progress = p.Add
+	if src.compressedFile() {
 		o.Progress = func(int64) { p.Reach(src.input.Consumed(), src.fileSize) }
 	}
 	if src.disk != nil {

@@ -263,7 +263,8 @@ fetch what the source has changed since the last snapshot that both have.`,
 					return err
 				}
 				return a.Show(r, func() {
-					if a.printSynced(r.Mirror); r.Kept == "" {
+					a.printSynced(r.Mirror)
+					if r.Kept == "" {
 						return
 					}
 					fmt.Fprintf(a.Out, "each medium's former state is its version %s\n", r.Kept)
@@ -289,7 +290,8 @@ the source's side, if it can reach it.`,
 					return err
 				}
 				return a.Show(r, func() {
-					if fmt.Fprintf(a.Out, "removed mirror %s\n", args[0]); !r.PeerRemoved {
+					fmt.Fprintf(a.Out, "removed mirror %s\n", args[0])
+					if !r.PeerRemoved {
 						a.Hint("if the other cluster still has it, run there: atoll mirror rm %s", args[0])
 					}
 				})

@@ -107,7 +107,8 @@ media that come later.`,
 					ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 					r, err := c.Remotes.SetRemoteSchedule(ctx, q)
 					cancel()
-					if failure = err; err != nil {
+					failure = err
+					if err != nil {
 						break
 					}
 					out.Media = append(out.Media, r)

@@ -29,7 +29,8 @@ result. Any flag but --off turns scrubs on.`,
 		Args:              exactArgs(1, "a remote"),
 		ValidArgsFunction: a.completeRemote(false),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if q.Name = args[0]; cmd.Flags().Changed("every") {
+			q.Name = args[0]
+			if cmd.Flags().Changed("every") {
 				q.Interval = durationpb.New(every)
 			}
 			if cmd.Flags().Changed("percent") {

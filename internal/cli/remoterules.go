@@ -159,7 +159,8 @@ func (a *App) ruleUpdate(verb, short string, q *atollv1.UpdateRemoteRuleRequest)
 					return err
 				}
 				return a.Show(r, func() {
-					if a.printRule(r); q.Run {
+					a.printRule(r)
+					if q.Run {
 						a.Hint(`the copies are starting; "atoll remote status" shows when they have arrived`)
 					}
 				})

@@ -39,7 +39,8 @@ func (a *App) runRemoteTasks(cmd *cobra.Command, start func(context.Context, *ap
 					return err
 				}
 			}
-			if started.Tasks[i] = t; table {
+			started.Tasks[i] = t
+			if table {
 				a.printRemoteTask(t)
 			}
 			if err := remoteTaskError(t); err != nil {

@@ -130,7 +130,8 @@ func (a *App) printAccessKeys(keys []*atollv1.AccessKey) {
 	for _, k := range keys {
 		expires := "never"
 		if k.Expires != nil {
-			if expires = shortTime(k.Expires.AsTime()); k.Expires.AsTime().Before(time.Now()) {
+			expires = shortTime(k.Expires.AsTime())
+			if k.Expires.AsTime().Before(time.Now()) {
 				expires = "expired"
 			}
 		}

@@ -80,7 +80,8 @@ func hasCode(codes ...string) func(catalog.Problem) bool {
 // add adds a cause, which keeps some nodes from being read.
 func (t *tree) add(p catalog.Problem, unreadable ...atoll.NodeID) *Cause {
 	c := &Cause{Problem: p}
-	if t.causes = append(t.causes, c); t.nodes == nil {
+	t.causes = append(t.causes, c)
+	if t.nodes == nil {
 		t.nodes = map[*Cause][]atoll.NodeID{}
 	}
 	t.nodes[c] = unreadable
@@ -282,7 +283,8 @@ func (t *tree) network() {
 		elsewhere := func(other string) bool { return other != host && (len(peers[other]) > 1 || !peers[other][host]) }
 		if !slices.ContainsFunc(hosts, elsewhere) {
 			others := slices.Sorted(maps.Keys(peers[host]))
-			if where = "between " + host + " and " + listNames(others); len(others) > 1 {
+			where = "between " + host + " and " + listNames(others)
+			if len(others) > 1 {
 				where = "between " + host + " and each of " + listNames(others)
 			}
 			break

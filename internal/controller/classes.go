@@ -85,7 +85,8 @@ func (r *repairer) classify() {
 	for i := range r.sets {
 		set := &r.sets[i]
 		if class := classOf(r.st, *set); class != set.Class {
-			if set.Class = class; len(r.out.Classify) < movesPerPlan {
+			set.Class = class
+			if len(r.out.Classify) < movesPerPlan {
 				r.out.Classify = append(r.out.Classify, *set)
 			}
 		}
@@ -115,7 +116,8 @@ func (r *repairer) inClass(set catalog.Copyset, stay []atoll.NodeID) (own []cata
 		host, rack := 0, 0
 		for _, id := range stay {
 			if m := r.st.Nodes[id]; m.Rack == n.Rack {
-				if rack++; m.Host == n.Host {
+				rack++
+				if m.Host == n.Host {
 					host++
 				}
 			}

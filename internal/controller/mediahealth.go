@@ -56,7 +56,8 @@ func NewMediaJudge(st *catalog.State) *MediaJudge {
 	j := &MediaJudge{State: st, sizes: map[int]setCount{}, failed: map[string]bool{}}
 	for _, set := range st.Copysets {
 		count := j.sizes[len(set.Nodes)]
-		if count.all++; soundMembers(st, set) < len(set.Nodes) {
+		count.all++
+		if soundMembers(st, set) < len(set.Nodes) {
 			count.short++
 		}
 		if readableMembers(st, set) == 0 {

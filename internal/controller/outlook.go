@@ -152,7 +152,8 @@ func indispensable(st *catalog.State, voters []string) []string {
 	require := func(least int, hosts []string) { // A host is listed once for each thing that it provides.
 		count := map[string]int{}
 		for _, host := range hosts {
-			if count[host]++; len(hosts)-count[host] < least {
+			count[host]++
+			if len(hosts)-count[host] < least {
 				needed[host] = true
 			}
 		}

@@ -46,7 +46,8 @@ func ParseKeys(data []byte) (keys []*ClusterKey, err error) {
 		return nil, err
 	}
 	for i, line := range strings.Split(text, "\n") {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		secret, err := hex.DecodeString(line)

@@ -53,7 +53,8 @@ func (c *controller) entries(ctx context.Context, directory, after string) iter.
 					return
 				}
 			}
-			if after = page.GetNext(); after == "" {
+			after = page.GetNext()
+			if after == "" {
 				return
 			}
 		}

@@ -73,7 +73,8 @@ func (p *parameters) setMutable(key, value string, otherKeys ...string) error {
 	}
 	known := slices.Concat(otherKeys, []string{"redundancy", "min-replicas"}, classKeys())
 	for _, kind := range cli.LimitKinds {
-		if known = append(known, kind.Flag); kind.Flag != key {
+		known = append(known, kind.Flag)
+		if kind.Flag != key {
 			continue
 		}
 		limit, err := cli.ParseLimit(value, strings.HasSuffix(key, "bytes"))

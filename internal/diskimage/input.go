@@ -103,7 +103,8 @@ func Open(r io.Reader, size int64, want Format) (*Input, error) {
 	if want.Compression != "" && want.Compression != in.Format.Compression {
 		return nil, fmt.Errorf("it is not compressed with %s: %w", want.Compression.Program(), atoll.ErrInvalid)
 	}
-	if in.Format.Container = Raw; want.Container == Raw {
+	in.Format.Container = Raw
+	if want.Container == Raw {
 		return in, nil
 	}
 	if err := in.identify(); err != nil {

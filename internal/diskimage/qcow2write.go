@@ -65,7 +65,8 @@ func NewQCOW2File(disk Disk, listData func(add func(off, n int64) error) error) 
 		f.refcountBlocks = f.refcountTable + divideUp(blocks, tableEntries)
 		f.l2Tables = f.refcountBlocks + blocks
 		f.dataClusters = f.l2Tables + int64(len(f.tables))
-		if f.end = f.dataClusters + f.data.count(); f.end <= blocks*blockCounts {
+		f.end = f.dataClusters + f.data.count()
+		if f.end <= blocks*blockCounts {
 			break
 		}
 	}

@@ -62,7 +62,8 @@ func (s *spool) fill(ctx context.Context, r io.Reader) error {
 				return spoolError(err)
 			}
 		}
-		if s.size += int64(n); err != nil {
+		s.size += int64(n)
+		if err != nil {
 			return spoolError(s.Truncate(s.size))
 		}
 	}

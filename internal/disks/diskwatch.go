@@ -199,7 +199,8 @@ func (d *Set) await(ctx context.Context, path string, m Missing) {
 	}
 	due, blank := !time.Now().Before(m.retry), false
 	m.probe = unanswered(ctx, []string{path}, func(path string) {
-		if blank = d.dirs.Blank(path); due {
+		blank = d.dirs.Blank(path)
+		if due {
 			d.dirs.Probe(path)
 		}
 	})[path]

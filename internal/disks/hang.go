@@ -112,7 +112,8 @@ func (d *Set) probeBusy(ctx context.Context) {
 // hung probes all disks, and returns those on which an earlier call still hangs.
 func (d *Set) hung() (paths []string) {
 	for _, k := range d.List() {
-		if k.watchdog.probe(k.fs); k.watchdog.hangs() {
+		k.watchdog.probe(k.fs)
+		if k.watchdog.hangs() {
 			paths = append(paths, k.Path)
 		}
 	}

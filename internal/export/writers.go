@@ -185,7 +185,8 @@ func (w *writers) begin(ctx context.Context) error {
 	if admitted {
 		return nil
 	}
-	if w.running.Release(1); err != nil {
+	w.running.Release(1)
+	if err != nil {
 		return err
 	}
 	if err := w.acquire(ctx, allSlots); err != nil {
@@ -291,7 +292,8 @@ func (w *writers) displace(id atoll.UUID, session *writer) {
 	if session != nil {
 		session.refused = true
 	}
-	if w.mu.displaced = append(w.mu.displaced, id); len(w.mu.displaced) > maxDisplaced {
+	w.mu.displaced = append(w.mu.displaced, id)
+	if len(w.mu.displaced) > maxDisplaced {
 		w.mu.displaced = slices.Delete(w.mu.displaced, 0, 1)
 	}
 }

@@ -99,7 +99,8 @@ func (m *Memory) fresh(a Address) bool {
 func (m *Memory) demote(a Address) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.failed = a; m.current == a {
+	m.failed = a
+	if m.current == a {
 		m.current = Address{}
 	}
 }

@@ -122,7 +122,8 @@ func (t *Transport) sendToAny(req *http.Request, list []Address) (*http.Response
 		}
 		t.o.Memory.demote(server)
 		last := len(list) == 0 || !rewindable(req)
-		if onlyRefused = onlyRefused && resp != nil; onlyRefused && last {
+		onlyRefused = onlyRefused && resp != nil
+		if onlyRefused && last {
 			return resp, nil
 		} else if resp != nil {
 			_ = resp.Body.Close() // The response is discarded.
@@ -134,7 +135,8 @@ func (t *Transport) sendToAny(req *http.Request, list []Address) (*http.Response
 			return nil, t.unserved(req, fmt.Errorf("%s%v: %v", earlier, server, err))
 		}
 		earlier += fmt.Sprintf("%v: %v; ", server, err)
-		if endTry(); req.GetBody != nil {
+		endTry()
+		if req.GetBody != nil {
 			if req.Body, err = req.GetBody(); err != nil {
 				return nil, err
 			}

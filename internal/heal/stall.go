@@ -29,7 +29,8 @@ type failure struct {
 // noteFailure records that a copy has failed. Only damage makes the next attempt wait, as it rarely passes by itself.
 func (w *worker) noteFailure(ctx context.Context, seg atoll.SegmentID, err error) {
 	f := w.failure(seg)
-	if f.count, f.err = f.count+1, err; f.count >= stallAfter {
+	f.count, f.err = f.count+1, err
+	if f.count >= stallAfter {
 		f.medium = w.h.nameOf(ctx, seg.Medium)
 		if errors.Is(err, atoll.ErrCorrupt) {
 			f.retry = time.Now().Add(min(again<<min(f.count-stallAfter+1, 10), maxPause))
@@ -67,7 +68,8 @@ func stallOf(failures map[atoll.SegmentID]failure) (s catalog.Stall) {
 		if f.count < stallAfter {
 			continue
 		}
-		if s.Segments++; first == "" || seg.String() < first {
+		s.Segments++
+		if first == "" || seg.String() < first {
 			first, s.Medium, s.Damaged = seg.String(), f.medium, errors.Is(f.err, atoll.ErrCorrupt)
 			s.Err, _, _ = strings.Cut(f.err.Error(), "\n")
 		}

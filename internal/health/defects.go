@@ -95,7 +95,8 @@ func (s *Monitor) updateDefects(ctx context.Context, o *mediaset.Handle, incompl
 		default:
 			err = s.cat.ClearDefect(ctx, key)
 		}
-		if wrote = true; err != nil {
+		wrote = true
+		if err != nil {
 			break
 		}
 	}

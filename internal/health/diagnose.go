@@ -30,7 +30,8 @@ func (s *Monitor) Diagnose(ctx context.Context) ([]*atollv1.Finding, error) {
 		if err != nil {
 			return err
 		}
-		if more = found; slices.ContainsFunc(users, func(u catalog.User) bool { return u.Hash != "" }) {
+		more = found
+		if slices.ContainsFunc(users, func(u catalog.User) bool { return u.Hash != "" }) {
 			for _, g := range s.opts.OpenGateways() {
 				more = append(more, &atollv1.Finding{Level: "warn", What: "users have passwords, but " + g.Name + " clients are not authenticated",
 					Fix: g.Flag + ", unless everyone who can reach " + g.Addr + " may act as any user"})

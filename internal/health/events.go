@@ -105,7 +105,8 @@ func (l *EventLog) Run(ctx context.Context, cat *catalog.Catalog) {
 			tokens--
 			l.record(ctx, cat, e)
 		case <-refill.C:
-			if tokens = min(tokens+1, eventBurst); tokens == eventBurst {
+			tokens = min(tokens+1, eventBurst)
+			if tokens == eventBurst {
 				if n := l.lost.Swap(0); n > 0 {
 					l.Note(ctx, catalog.Event{Kind: "call", Level: "warn", Text: fmt.Sprintf("%d events were dropped: too many", n)})
 				}

@@ -140,7 +140,8 @@ func (c copyCollector) collect(st *catalog.State, now time.Time, out chan<- prom
 		if state.Overdue(now) {
 			late = 1
 		}
-		if overdue[labels[1]] += late; state.Error != "" {
+		overdue[labels[1]] += late
+		if state.Error != "" {
 			failed[labels[1]]++
 		}
 		gauge(c.each, late, labels[:]...)

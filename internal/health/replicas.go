@@ -51,7 +51,8 @@ func (a *ReplicaAudit) step(ctx context.Context) error {
 	if err := a.Run(ctx, st); err != nil {
 		return err
 	}
-	if a.seen, a.next = inputs, time.Now().Add(auditRest); len(st.Copies) > 1 || len(st.Codes)+len(st.Classes) > 0 {
+	a.seen, a.next = inputs, time.Now().Add(auditRest)
+	if len(st.Copies) > 1 || len(st.Codes)+len(st.Classes) > 0 {
 		a.next = time.Now().Add(auditMixed)
 	}
 	return nil
@@ -75,7 +76,8 @@ func (a *ReplicaAudit) Run(ctx context.Context, st *catalog.State) error {
 			origin = byID[m.Ancestors[0].Medium]
 		}
 		p := controller.RevisedPolicy(st, m, origin, s.opts.Replicas)
-		if wanted[p.Replicas] = true; p != m.Policy {
+		wanted[p.Replicas] = true
+		if p != m.Policy {
 			revised[m.ID] = p
 		}
 	}

@@ -75,7 +75,8 @@ func Decode(p []byte) ([]Sample, error) {
 		return nil, corrupt("wrong checksum")
 	}
 	count := binary.LittleEndian.Uint32(p[12:])
-	if p = p[headerBytes:]; count > maxSamples || int(count)*sampleNumbers > len(p) {
+	p = p[headerBytes:]
+	if count > maxSamples || int(count)*sampleNumbers > len(p) {
 		return nil, corrupt("too many samples")
 	}
 	samples := make([]Sample, count)
@@ -83,7 +84,8 @@ func Decode(p []byte) ([]Sample, error) {
 	for i := range samples {
 		for j, n := range samples[i].numbers() {
 			difference, size := binary.Varint(p)
-			if *n = before[j] + difference; size <= 0 || *n < 0 || j == 0 && difference <= 0 {
+			*n = before[j] + difference
+			if size <= 0 || *n < 0 || j == 0 && difference <= 0 {
 				return nil, corrupt(fmt.Sprintf("number %d of sample %d", j+1, i))
 			}
 			p, before[j] = p[size:], *n

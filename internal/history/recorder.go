@@ -141,7 +141,8 @@ func (r *Recorder) sample(now, end time.Time) {
 	}
 	begin := r.counted
 	rise := r.count(st, now)
-	if r.counted = end; begin.IsZero() || end.Before(begin) || end.Sub(begin) > maxDelay {
+	r.counted = end
+	if begin.IsZero() || end.Before(begin) || end.Sub(begin) > maxDelay {
 		return
 	}
 	space := st.SpaceUse()
@@ -219,7 +220,8 @@ func (r *Recorder) fillGaps(ctx context.Context, now time.Time) {
 // firstGap returns where the first gap since the cluster's creation begins, and whether to ask for it now.
 func (r *Recorder) firstGap(now time.Time) (at time.Time, ask bool) {
 	st, _ := r.cluster.State()
-	if at = now.Add(-Keep); at.Before(st.Cluster.Created) {
+	at = now.Add(-Keep)
+	if at.Before(st.Cluster.Created) {
 		at = st.Cluster.Created
 	}
 	at = r.floor(at).Add(r.step)

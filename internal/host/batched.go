@@ -93,7 +93,8 @@ func (b *Batched) Read(p []byte) (n int, err error) {
 		return n, err
 	}
 	n = copy(p, b.unread)
-	if b.unread = b.unread[n:]; len(b.unread) == 0 {
+	b.unread = b.unread[n:]
+	if len(b.unread) == 0 {
 		batches.Put(b.in)
 		b.in, b.unread = nil, nil
 	}
@@ -107,7 +108,8 @@ func (b *Batched) readAhead() {
 		n = readNow(fd, buf[:])
 		return true
 	})
-	if b.stream = n == batchBytes; n == 0 {
+	b.stream = n == batchBytes
+	if n == 0 {
 		batches.Put(buf)
 		return
 	}
@@ -186,11 +188,13 @@ func (b *Batched) TryFlush() bool {
 	m := &b.mu
 	m.Lock()
 	defer m.Unlock()
-	if m.holding = false; m.out == nil {
+	m.holding = false
+	if m.out == nil {
 		return true
 	}
 	noteLoneRequest()
-	if _ = b.raw.Write(b.try); m.from < m.to {
+	_ = b.raw.Write(b.try)
+	if m.from < m.to {
 		return false
 	}
 	b.drop()

@@ -86,7 +86,8 @@ func (x ExternalEtcd) tlsConfig() (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read the CA: %w: %w", err, atoll.ErrInvalid)
 		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(text)) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM([]byte(text)) {
 			return nil, fmt.Errorf("read the CA: %s holds no PEM certificate: %w", x.CA, atoll.ErrInvalid)
 		}
 	}
@@ -127,7 +128,8 @@ func (e *Etcd) awaitAnswer(ctx context.Context) error {
 			} else {
 				err = kind(err)
 			}
-			if errs = append(errs, err); errors.Is(err, atoll.ErrDenied) {
+			errs = append(errs, err)
+			if errors.Is(err, atoll.ErrDenied) {
 				refused++
 			}
 		}
@@ -165,7 +167,8 @@ func (l *etcdLogin) authorize(ctx context.Context, conn *grpc.ClientConn) (conte
 		case <-ctx.Done():
 			return nil, nil, ctx.Err()
 		}
-		if token = l.token.Load(); token == nil {
+		token = l.token.Load()
+		if token == nil {
 			resp, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: l.user, Password: l.password})
 			if err != nil && !errors.Is(rpctypes.Error(err), rpctypes.ErrAuthNotEnabled) {
 				return nil, nil, err

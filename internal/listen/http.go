@@ -121,7 +121,8 @@ func (l *limiter) admit(c *httpConn) (admitted bool) {
 		evicted = oldest.Value.(*httpConn)
 		l.remove(evicted)
 	}
-	if admitted = l.mu.open < l.max; admitted {
+	admitted = l.mu.open < l.max
+	if admitted {
 		l.mu.open++
 		c.counted = true
 	}

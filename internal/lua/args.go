@@ -28,7 +28,8 @@ func (s *State) argError(i int, problem string) {
 		}
 	}
 	if name.kind == "method" {
-		if i--; i == 0 {
+		i--
+		if i == 0 {
 			s.Errorf("calling '%s' on bad self (%s)", Excerpt(name.name), problem)
 		}
 	}

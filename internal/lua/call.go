@@ -13,7 +13,8 @@ func (s *State) Call(fn Value, args ...Value) Value {
 
 // call calls the function in a slot of the stack with the values above it. The results replace them.
 func (s *State) call(slot, wanted int) {
-	if s.nested++; s.nested >= maxNested+s.extraDepth {
+	s.nested++
+	if s.nested >= maxNested+s.extraDepth {
 		s.fail("C stack overflow")
 	}
 	s.Poll()
@@ -45,7 +46,8 @@ func (s *State) enter(slot, wanted int) bool {
 		t.frames = append(t.frames, f)
 		held := s.held
 		n := fn.native(s)
-		if s.held = held; !s.yielding {
+		s.held = held
+		if !s.yielding {
 			t.leave(t.top-n, n)
 		}
 		return false

@@ -31,7 +31,8 @@ func compileWithin(source string, chunk *Chunk, memoryLimit int) (_ *Chunk, err 
 		}
 	}()
 	return compile(source, chunk, func(bytes int) {
-		if memoryLimit -= bytes; memoryLimit < 0 {
+		memoryLimit -= bytes
+		if memoryLimit < 0 {
 			panic(abort{ErrMemory})
 		}
 	})
@@ -98,7 +99,8 @@ func (c *compiler) emit(op opcode, a, b, operandC int) {
 func (c *compiler) jump(op opcode, when bool, to *label, b, operandC int) {
 	pc := len(c.proto.code)
 	c.emit(op, to.pc, b, operandC)
-	if c.proto.code[pc].when = when; !to.placed {
+	c.proto.code[pc].when = when
+	if !to.placed {
 		to.waiting = append(to.waiting, pc)
 	}
 }
@@ -134,7 +136,8 @@ func (c *compiler) constant(v Value) int {
 // bind turns the registers from first on, which have their values, into local variables.
 func (c *compiler) bind(locals []*local, first int) {
 	for i, v := range locals {
-		if v.register = first + i; v.captured {
+		v.register = first + i
+		if v.captured {
 			c.emit(opNewCell, v.register, 0, 0)
 		}
 	}
@@ -200,7 +203,8 @@ func (c *compiler) ifStatement(st *statement) {
 	for i, condition := range st.values {
 		var next label
 		c.branch(condition, false, &next)
-		if c.block(st.branches[i]); i < len(st.values)-1 || len(st.body) > 0 {
+		c.block(st.branches[i])
+		if i < len(st.values)-1 || len(st.body) > 0 {
 			c.goTo(&end)
 		}
 		c.place(&next)
@@ -228,7 +232,8 @@ func (c *compiler) loop(st *statement) {
 	}
 	control := c.free
 	c.pushAdjusted(st.values, 3)
-	if c.line = st.line; st.kind == statementNumericFor {
+	c.line = st.line
+	if st.kind == statementNumericFor {
 		c.jump(opForPrepare, false, &step, control, 0)
 	} else {
 		c.goTo(&step)
@@ -237,7 +242,8 @@ func (c *compiler) loop(st *statement) {
 	c.bind(st.locals, c.allocate(len(st.locals)))
 	c.block(st.body)
 	c.place(&step)
-	if c.line = st.line; st.kind == statementNumericFor {
+	c.line = st.line
+	if st.kind == statementNumericFor {
 		c.jump(opForLoop, false, &start, control, 0)
 		return
 	}

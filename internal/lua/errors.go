@@ -61,7 +61,8 @@ func (s *State) frameAt(level int) (f *frame, exists bool) {
 		if level == 0 {
 			return &frames[i], true
 		}
-		if level -= 1 + frames[i].tailCalls; level < 0 {
+		level -= 1 + frames[i].tailCalls
+		if level < 0 {
 			return nil, true
 		}
 	}

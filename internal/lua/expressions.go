@@ -13,7 +13,8 @@ const (
 )
 
 func (c *compiler) descend(e *expr) {
-	if c.depth++; c.depth > maxTreeDepth {
+	c.depth++
+	if c.depth > maxTreeDepth {
 		c.lexer.line = int(e.line)
 		c.lexer.fail("chunk has too many syntax levels")
 	}

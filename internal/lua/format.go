@@ -21,7 +21,8 @@ func stringFormat(s *State) int {
 	for arg := 1; ; {
 		s.Poll()
 		literal, rest, found := strings.Cut(format, "%")
-		if out.add(literal); !found {
+		out.add(literal)
+		if !found {
 			return s.Return(out.finish())
 		}
 		if strings.HasPrefix(rest, "%") {
@@ -39,7 +40,8 @@ func stringFormat(s *State) int {
 
 func (s *State) cutDirective(format string) (d directive, rest string) {
 	rest = strings.TrimLeft(format, "-+ #0")
-	if d.flags, d.precision = format[:len(format)-len(rest)], -1; len(d.flags) > 5 {
+	d.flags, d.precision = format[:len(format)-len(rest)], -1
+	if len(d.flags) > 5 {
 		s.Errorf("invalid format (repeated flags)")
 	}
 	twoDigits := func() (n int) {
@@ -48,14 +50,16 @@ func (s *State) cutDirective(format string) (d directive, rest string) {
 		}
 		return n
 	}
-	if d.width = twoDigits(); strings.HasPrefix(rest, ".") {
+	d.width = twoDigits()
+	if strings.HasPrefix(rest, ".") {
 		rest = rest[1:]
 		d.precision = twoDigits()
 	}
 	if rest == "" {
 		return d, ""
 	}
-	if d.verb = rest[0]; isDigit(d.verb) {
+	d.verb = rest[0]
+	if isDigit(d.verb) {
 		s.Errorf("invalid format (width or precision too long)")
 	}
 	return d, rest[1:]
@@ -125,7 +129,8 @@ func (d directive) integer(prefix string, magnitude uint64) string {
 	case 'o':
 		base = 8
 	case 'x', 'X':
-		if base = 16; d.has('#') && magnitude != 0 {
+		base = 16
+		if d.has('#') && magnitude != 0 {
 			prefix = "0x"
 		}
 	}
@@ -170,7 +175,8 @@ func (d directive) float(f float64) string {
 	}
 	digits := strconv.FormatFloat(magnitude, style, precision, 64)
 	if d.has('#') && !strings.Contains(digits, ".") {
-		if digits = strings.Replace(digits, "e", ".e", 1); style == 'f' {
+		digits = strings.Replace(digits, "e", ".e", 1)
+		if style == 'f' {
 			digits += "."
 		}
 	}

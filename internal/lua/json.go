@@ -71,7 +71,8 @@ func switchSetting(p *int, more ...string) setting {
 	return func(s *State, arg int) Value {
 		switch v := s.Arg(arg); {
 		case v.Type() == TypeBoolean:
-			if *p = 0; v.Truth() {
+			*p = 0
+			if v.Truth() {
 				*p = 1
 			}
 		case !v.IsNil():

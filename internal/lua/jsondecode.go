@@ -70,7 +70,8 @@ func (d *jsonDecoder) value(t jsonToken, depth int) Value {
 	}
 	table := s.NewTable(0, 0)
 	s.Push(table.Value())
-	if t = d.scan(); t.kind == closing {
+	t = d.scan()
+	if t.kind == closing {
 		return s.Pop()
 	}
 	for i := 1; ; i++ {
@@ -84,7 +85,8 @@ func (d *jsonDecoder) value(t jsonToken, depth int) Value {
 		}
 		s.Push(d.value(t, depth+1))
 		s.storePair(table)
-		if t = d.scan(); t.kind == closing {
+		t = d.scan()
+		if t.kind == closing {
 			return s.Pop()
 		}
 		d.require(t, jsonComma, expected)
@@ -149,8 +151,10 @@ func (d *jsonDecoder) scanString() jsonToken {
 			return jsonToken{kind: "unexpected end of string", at: len(d.text)}
 		}
 		plain := d.text[d.at : d.at+length]
-		if d.at += length; d.text[d.at] == '"' {
-			if d.at++; len(out.bytes) == 0 {
+		d.at += length
+		if d.text[d.at] == '"' {
+			d.at++
+			if len(out.bytes) == 0 {
 				return jsonToken{jsonString, d.s.String(plain), start}
 			}
 			out.add(plain)
@@ -175,7 +179,8 @@ func (d *jsonDecoder) scanEscape(out *buffer) (problem string) {
 	}
 	r, length := codeUnit(rest), 6
 	if utf16.IsSurrogate(r) {
-		if r, length = utf16.DecodeRune(r, codeUnit(rest[6:])), 12; r == utf8.RuneError {
+		r, length = utf16.DecodeRune(r, codeUnit(rest[6:])), 12
+		if r == utf8.RuneError {
 			r = -1
 		}
 	}

@@ -149,7 +149,8 @@ func (l *lexer) scanToken() token {
 			return token{kind: tokenString, quote: opening, text: l.scanLong(opening, "string")}
 		}
 	case c == '.' && l.peek(1) == '.':
-		if l.pos++; l.peek(1) == '.' {
+		l.pos++
+		if l.peek(1) == '.' {
 			l.pos++
 		}
 	case l.peek(1) == '=' && strings.IndexByte("=~<>", c) >= 0:
@@ -194,7 +195,8 @@ func (l *lexer) longBracket() string {
 }
 
 func (l *lexer) scanLong(opening, what string) string {
-	if l.pos += len(opening); isNewline(l.peek(0)) {
+	l.pos += len(opening)
+	if isNewline(l.peek(0)) {
 		l.skipNewline()
 	}
 	length := strings.Index(l.source[l.pos:], strings.ReplaceAll(opening, "[", "]"))

@@ -45,7 +45,8 @@ func unaryMath(fn func(float64) float64, undefined float64) Native {
 	return func(s *State) int {
 		x := s.numberArg(1)
 		if !math.IsNaN(x) {
-			if x = fn(x); math.IsNaN(x) {
+			x = fn(x)
+			if math.IsNaN(x) {
 				x = undefined
 			}
 		}

@@ -30,7 +30,8 @@ const (
 
 // charge accounts for n bytes that are about to be allocated.
 func (s *State) charge(n int) {
-	if s.used += n; s.used > s.threshold {
+	s.used += n
+	if s.used > s.threshold {
 		s.measure(n)
 	}
 }
@@ -63,7 +64,8 @@ func (s *State) measure(wanted int) {
 		last := len(m.pending) - 1
 		next := m.pending[last]
 		m.pending = m.pending[:last]
-		if m.scan(next); n%1024 == 0 {
+		m.scan(next)
+		if n%1024 == 0 {
 			s.Poll()
 		}
 	}

@@ -135,7 +135,8 @@ func (p *packer) table(t *Table, depth int) {
 // arrayExtent returns the number of keys and the largest one, which is -1 unless all are positive integers.
 func (t *Table) arrayExtent() (count int, last float64) {
 	for key := range t.All {
-		if count++; key.num < 1 || key.num != math.Floor(key.num) {
+		count++
+		if key.num < 1 || key.num != math.Floor(key.num) {
 			last = -1
 		} else if last >= 0 {
 			last = max(last, key.num)
@@ -190,7 +191,8 @@ func (u *unpacker) take(n int) (data string) {
 func (u *unpacker) integer(size int) uint64 { return readInteger(u.take(size), true) }
 
 func (u *unpacker) value(depth int) Value {
-	if u.s.Poll(); depth > maxDataDepth {
+	u.s.Poll()
+	if depth > maxDataDepth {
 		u.failOverflow()
 	}
 	switch tag := int(u.integer(1)); {

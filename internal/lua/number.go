@@ -94,7 +94,8 @@ func parseNumber(text string) (float64, bool) {
 func scanNumber(text string) (f float64, length int) {
 	sign, start := 1.0, 0
 	if text != "" && (text[0] == '-' || text[0] == '+') {
-		if start = 1; text[0] == '-' {
+		start = 1
+		if text[0] == '-' {
 			sign = -1
 		}
 	}

@@ -85,7 +85,8 @@ func (p *parser) identifier() string {
 }
 
 func (p *parser) descend() {
-	if p.depth++; p.depth > maxSyntaxDepth {
+	p.depth++
+	if p.depth > maxSyntaxDepth {
 		p.fail("chunk has too many syntax levels")
 	}
 }
@@ -224,7 +225,8 @@ func (p *parser) forStatement(line int) *statement {
 		p.advance()
 		st.kind, st.values = statementNumericFor, []*expr{p.expression()}
 		p.expect(",")
-		if st.values = append(st.values, p.expression()); p.accept(",") {
+		st.values = append(st.values, p.expression())
+		if p.accept(",") {
 			st.values = append(st.values, p.expression())
 		} else {
 			st.values = append(st.values, p.constant(Int(1)))
@@ -285,7 +287,8 @@ func (p *parser) callOrAssignment() *statement {
 		if e.kind != exprLocal && e.kind != exprUpvalue && e.kind != exprGlobal && e.kind != exprIndex {
 			p.failHere("syntax error")
 		}
-		if st.targets = append(st.targets, e); len(st.targets) > maxLocals {
+		st.targets = append(st.targets, e)
+		if len(st.targets) > maxLocals {
 			p.failLimit(p.function, maxLocals, "variables in assignment")
 		}
 		if !p.accept(",") {
@@ -314,7 +317,8 @@ func (p *parser) functionBody(method bool, line int) *expr {
 			p.failHere("<name> or '...' expected")
 		}
 	}
-	if f.parameters = p.declare(names...); f.variadic {
+	f.parameters = p.declare(names...)
+	if f.variadic {
 		f.argTable = p.declare("arg")[0]
 	}
 	p.expect(")")
@@ -511,7 +515,8 @@ func (p *parser) arguments(callee, method *expr) *expr {
 		if line != p.lastLine && !p.lenient {
 			p.failHere("ambiguous syntax (function call x new statement)")
 		}
-		if p.advance(); p.token.kind != ")" {
+		p.advance()
+		if p.token.kind != ")" {
 			call.list = p.expressions()
 		}
 		p.expectClosing(")", "(", line)
@@ -536,7 +541,8 @@ func (p *parser) constructor() *expr {
 			key = p.constant(p.stringConstant(p.identifier()))
 			p.advance()
 		}
-		if fields = append(fields, key, p.expression()); !p.accept(",") && !p.accept(";") {
+		fields = append(fields, key, p.expression())
+		if !p.accept(",") && !p.accept(";") {
 			break
 		}
 	}

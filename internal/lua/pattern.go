@@ -33,7 +33,8 @@ func (m *matcher) matchAt(at int) int {
 }
 
 func (m *matcher) try(at int, pattern string) int {
-	if m.depth++; m.depth > maxChoices {
+	m.depth++
+	if m.depth > maxChoices {
 		m.s.Errorf("pattern too complex")
 	}
 	end := m.match(at, pattern)
@@ -69,7 +70,8 @@ func (m *matcher) match(at int, pattern string) int {
 		case repetition == '-':
 			return m.shortest(at, class, rest[1:])
 		case repetition == '?':
-			if pattern = rest[1:]; here {
+			pattern = rest[1:]
+			if here {
 				if end := m.try(at+1, pattern); end != noMatch {
 					return end
 				}
@@ -183,7 +185,8 @@ func (m *matcher) balanced(at int, opening, closing byte) int {
 	depth := 1
 	for at++; at < len(m.subject); at++ {
 		if c := m.subject[at]; c == closing {
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return at + 1
 			}
 		} else if c == opening {
@@ -198,7 +201,8 @@ func (m *matcher) cutClass(pattern string) (class, rest string) {
 	n := 1
 	switch pattern[0] {
 	case '%':
-		if n = 2; len(pattern) < n {
+		n = 2
+		if len(pattern) < n {
 			m.s.Errorf("malformed pattern (ends with '%%')")
 		}
 	case '[':
@@ -210,7 +214,8 @@ func (m *matcher) cutClass(pattern string) (class, rest string) {
 				n++
 			}
 		}
-		if n++; n > len(pattern) {
+		n++
+		if n > len(pattern) {
 			m.s.Errorf("malformed pattern (missing ']')")
 		}
 	}

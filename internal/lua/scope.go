@@ -58,7 +58,8 @@ func (p *parser) failLimit(f *functionSyntax, limit int, what string) {
 // declare makes new local variables visible.
 func (p *parser) declare(names ...string) []*local {
 	s := p.scope
-	if s.active += len(names); s.active > maxLocals {
+	s.active += len(names)
+	if s.active > maxLocals {
 		p.failLimit(p.function, maxLocals, "local variables")
 	}
 	locals := make([]*local, len(names))
@@ -76,7 +77,8 @@ func (p *parser) resolve(name string) *expr {
 	if v == nil {
 		return p.node(expr{kind: exprGlobal, value: p.stringConstant(name)})
 	}
-	if v.used = true; v.owner == p.function {
+	v.used = true
+	if v.owner == p.function {
 		return p.node(expr{kind: exprLocal, local: v})
 	}
 	v.captured = true
@@ -91,13 +93,15 @@ func (p *parser) resolve(name string) *expr {
 }
 
 func (p *parser) countJump() {
-	if p.function.jumps++; p.function.jumps > maxJumps {
+	p.function.jumps++
+	if p.function.jumps > maxJumps {
 		p.failLimit(p.function, maxJumps, "labels and gotos")
 	}
 }
 
 func (p *parser) addGoto(name string, st *statement) {
-	if st.label = p.scope.labels[name]; st.label == nil {
+	st.label = p.scope.labels[name]
+	if st.label == nil {
 		p.charge(4 * pointerBytes) // A goto is charged in each block that it leaves.
 		p.scope.gotos = append(p.scope.gotos, pendingGoto{name, st, p.scope.active})
 	}

@@ -41,7 +41,8 @@ func (s *State) indexPlain(subject, needle string, from int) int {
 		if i < 0 {
 			break
 		}
-		if from += i; strings.HasPrefix(subject[from:], needle) {
+		from += i
+		if strings.HasPrefix(subject[from:], needle) {
 			return from
 		}
 	}
@@ -86,7 +87,8 @@ func stringGSub(s *State) int {
 			copied = end
 			count++
 		}
-		if at = max(end, at+1); anchored {
+		at = max(end, at+1)
+		if anchored {
 			break
 		}
 	}

@@ -43,7 +43,8 @@ func (q *sorter) arrange(i, j int) bool {
 // sort recurses only into the smaller part, which limits the depth to the logarithm of the size.
 func (q *sorter) sort(low, high int) {
 	for low < high {
-		if q.arrange(low, high); high-low == 1 {
+		q.arrange(low, high)
+		if high-low == 1 {
 			return
 		}
 		middle := (low + high) / 2

@@ -27,7 +27,8 @@ func fromStart(position, length int) int {
 
 // substring returns the bytes at the positions first to last, which are counted from the start.
 func substring(text string, first, last int) string {
-	if first, last = max(first, 1), min(last, len(text)); first <= last {
+	first, last = max(first, 1), min(last, len(text))
+	if first <= last {
 		return text[first-1 : last]
 	}
 	return ""

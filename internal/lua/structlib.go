@@ -35,7 +35,8 @@ func (l *layout) number(otherwise int) int {
 	}
 	n := 0
 	for ; l.format != "" && isDigit(l.format[0]); l.format = l.format[1:] {
-		if n = 10*n + digitValue(l.format[0]); n > math.MaxInt32 {
+		n = 10*n + digitValue(l.format[0])
+		if n > math.MaxInt32 {
 			l.s.Errorf("integral size overflow")
 		}
 	}
@@ -61,14 +62,16 @@ func (l *layout) next() (letter byte, size int) {
 		case 'c':
 			return letter, l.number(1)
 		case 'i', 'I':
-			if size = l.number(4); size > maxIntegerSize {
+			size = l.number(4)
+			if size > maxIntegerSize {
 				l.s.Errorf("integral size %d is larger than limit of %d", size, maxIntegerSize)
 			}
 			return letter, size
 		case '<', '>', '=', '@':
 			l.bigEndian = letter == '>'
 		case '!':
-			if l.alignment = l.number(maxAlignment); l.alignment == 0 || l.alignment&(l.alignment-1) != 0 {
+			l.alignment = l.number(maxAlignment)
+			if l.alignment == 0 || l.alignment&(l.alignment-1) != 0 {
 				l.s.Errorf("alignment %d is not a power of 2", l.alignment)
 			}
 		case ' ':
@@ -134,7 +137,8 @@ func structPack(s *State) int {
 			out.addByte(0)
 		case 'c':
 			text := s.stringArg(arg)
-			if s.argCheck(len(text) >= size, arg+1, "string too short"); size > 0 {
+			s.argCheck(len(text) >= size, arg+1, "string too short")
+			if size > 0 {
 				text = text[:size]
 			}
 			out.add(text)

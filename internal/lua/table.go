@@ -228,7 +228,8 @@ func (s *State) rebuild(t *Table, newKey Value) {
 	}
 	size, inArray, sum := 0, 0, 0
 	for i, n := range byBits {
-		if sum += n; n > 0 && sum > 1<<i/2 {
+		sum += n
+		if n > 0 && sum > 1<<i/2 {
 			size, inArray = 1<<i, sum
 		}
 	}
@@ -265,7 +266,8 @@ func (t *Table) Len() int {
 	if absent == 0 || !t.array[absent-1].IsNil() {
 		present, absent = absent, absent+1
 		for !t.At(absent).IsNil() {
-			if present, absent = absent, 2*absent; absent > math.MaxInt32-2 {
+			present, absent = absent, 2*absent
+			if absent > math.MaxInt32-2 {
 				return t.firstBorder()
 			}
 		}

@@ -30,7 +30,8 @@ func tableConcat(s *State) int {
 	out := s.exactBuffer(max(size-len(separator), 0))
 	for i := first; i <= last; i++ {
 		s.Poll()
-		if out.addText(t.At(i)); i < last {
+		out.addText(t.At(i))
+		if i < last {
 			out.add(separator)
 		}
 	}

@@ -22,7 +22,8 @@ reload:
 		end := base + p.registers // end is the top of the stack, except after a call with all results.
 		for {
 			in := code[f.pc]
-			if f.pc++; interrupt.Load() {
+			f.pc++
+			if interrupt.Load() {
 				s.interrupted()
 			}
 			switch in.op {
@@ -133,7 +134,8 @@ reload:
 			case opReturn:
 				from := base + int(in.a)
 				wanted := f.wanted
-				if t.leave(from, len(t.values(from, in.b))); len(t.frames) < depth {
+				t.leave(from, len(t.values(from, in.b)))
+				if len(t.frames) < depth {
 					return
 				}
 				t.resumeCaller(wanted)
@@ -149,7 +151,8 @@ reload:
 				}
 			case opIterate:
 				more := s.iterate(base+int(in.b), int(in.c))
-				if t.top = end; more {
+				t.top = end
+				if more {
 					t.frames[len(t.frames)-1].pc = int(in.a)
 				}
 				continue reload
@@ -235,7 +238,8 @@ func (s *State) iterate(control, variables int) bool {
 	switch {
 	case direct && fn.iterator == iteratesArray && table.element(r[2]) != nil:
 		r[3] = Number(r[2].num + 1)
-		if r[4] = table.Get(r[3]); r[4].IsNil() {
+		r[4] = table.Get(r[3])
+		if r[4].IsNil() {
 			return false
 		}
 	case direct && fn.iterator == iteratesPairs && table.positionAfter(r[2]) >= 0:
@@ -276,7 +280,8 @@ func (s *State) newClosure(p *prototype, maker *function, registers []Value) Val
 func (s *State) copyVarargs(f *frame, to, wanted int) {
 	t := s.thread
 	if wanted == allResults {
-		if wanted = f.varargs; to+wanted > len(t.stack) {
+		wanted = f.varargs
+		if to+wanted > len(t.stack) {
 			s.growStack(t, to+wanted)
 		}
 		t.top = to + wanted

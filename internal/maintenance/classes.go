@@ -46,7 +46,8 @@ func (c *classMover) pass(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.after = ""; len(media) == classPass {
+	c.after = ""
+	if len(media) == classPass {
 		c.after = media[classPass-1].Name
 	}
 	st := c.w.cat.State()

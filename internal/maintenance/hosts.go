@@ -17,7 +17,8 @@ func (w *Worker) expireHosts(ctx context.Context, now time.Time) error {
 		}
 		ended := false
 		err := w.cat.ChangeMaintenance(ctx, func(m catalog.Maintenance) error {
-			if ended = m.Over(host, now); ended {
+			ended = m.Over(host, now)
+			if ended {
 				delete(m, host)
 			}
 			return nil

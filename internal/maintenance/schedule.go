@@ -88,7 +88,8 @@ func (w *Worker) RunSchedules(ctx context.Context, now time.Time) error {
 		if pass.Err() != nil {
 			return pass.Err()
 		}
-		if errs = append(errs, scheduleError(s, err)); d != nil {
+		errs = append(errs, scheduleError(s, err))
+		if d != nil {
 			batches = addToBatch(batches, *d)
 		}
 	}

@@ -31,7 +31,8 @@ func (w *Worker) shrink(ctx context.Context, rec catalog.Medium) (done bool, err
 			}
 		}
 		var kept int64
-		if kept, done = compacted(ctx, o); !o.Medium().Valid() {
+		kept, done = compacted(ctx, o)
+		if !o.Medium().Valid() {
 			return nil
 		}
 		w.log.Info("deleted medium keeps what its clones need", "medium", id, "bytes", kept, "done", done)

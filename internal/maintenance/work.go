@@ -62,7 +62,8 @@ func (h *Shedder) Look(ctx context.Context, now time.Time) error {
 	if !uneven || now.Before(h.rest) {
 		return nil
 	}
-	if h.looks++; h.looks < ShedAfter {
+	h.looks++
+	if h.looks < ShedAfter {
 		return nil
 	}
 	h.looks = 0

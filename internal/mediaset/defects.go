@@ -75,7 +75,8 @@ func (v *Set) RecordDefects(ctx context.Context, limit int) error {
 		have, known := v.cat.State().Defects[key]
 		newCause := key.Code == catalog.DefectInDoubt && have.Detail != d.Detail
 		if !known || newCause || have.Forcible != d.Forcible {
-			if writes++; writes > limit {
+			writes++
+			if writes > limit {
 				return nil
 			}
 			if err := v.cat.SetDefect(ctx, key, d); err != nil && !errors.Is(err, atoll.ErrTooLarge) {

@@ -58,7 +58,8 @@ func (o *Handle) TakeRequests() map[string]int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	counts, local := d.remote, d.local.Swap(0)
-	if d.remote = nil; counts != nil {
+	d.remote = nil
+	if counts != nil {
 		counts[""] += local
 	}
 	return counts

@@ -318,7 +318,8 @@ func (o *Handle) restartEngine(ctx context.Context, r restart) (err error) {
 	}
 	i.restored = true
 	var opening error
-	if i.engine, opening = i.reopen(ctx); opening != nil {
+	i.engine, opening = i.reopen(ctx)
+	if opening != nil {
 		i.engine = &broken{opening}
 		return errors.Join(err, opening)
 	}

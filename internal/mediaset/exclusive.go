@@ -175,7 +175,8 @@ func (x *Exclusive) Commit(ctx context.Context, edit func(*catalog.Medium)) erro
 	defer cancel()
 	v, o := x.set, x.o
 	err := o.medium.Update(ctx, func(m *catalog.Medium) {
-		if settings.Staging.Set(m, ""); edit != nil {
+		settings.Staging.Set(m, "")
+		if edit != nil {
 			edit(m)
 		}
 	})

@@ -119,7 +119,8 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 	err = v.explainUnverified(rec, err)
 	v.noteOpen(ctx, rec, err)
 	err = v.explainDamage(ctx, rec, err)
-	if o.err = err; err == nil {
+	o.err = err
+	if err == nil {
 		if o.swapped {
 			v.applyQuotas(ctx, o)
 		}

@@ -151,7 +151,8 @@ func (v *Set) applyQuotas(ctx context.Context, o *Handle) {
 // repeats the record: a catalog that is restored from an old backup gets the name from there.
 func (v *Set) logName(ctx context.Context, o *Handle) error {
 	defer o.Release()
-	if <-o.ready; o.err != nil { // OpenTimeout ends a wait without progress.
+	<-o.ready
+	if o.err != nil { // OpenTimeout ends a wait without progress.
 		return o.err
 	}
 	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)

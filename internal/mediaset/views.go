@@ -88,7 +88,8 @@ func (v *Set) addView(w *View) (*View, error) {
 	if other := v.mu.views[w.key]; other != nil || v.mu.closed {
 		v.mu.Unlock()
 		err := v.endView(w)
-		if w = v.shareView(w.key); w == nil {
+		w = v.shareView(w.key)
+		if w == nil {
 			return nil, errors.Join(err, atoll.ErrClosed)
 		}
 		return w, nil

@@ -207,8 +207,10 @@ func (m *Medium) ClassSummary() (out catalog.ClassSummary) {
 			out.Misplaced += length.Bytes()
 		}
 	})
-	if out.Layout = r.st.ClassLayout(); waits {
-		if out.Due = m.knownAges().next; out.Due.IsZero() {
+	out.Layout = r.st.ClassLayout()
+	if waits {
+		out.Due = m.knownAges().next
+		if out.Due.IsZero() {
 			out.Due = time.Now().UTC()
 		}
 	}
@@ -231,7 +233,8 @@ func (m *Medium) cooling() int64 {
 // After an error, the ages that were known stay in force.
 func (m *Medium) LearnAges(ctx context.Context) (err error) {
 	now, a := time.Now(), m.knownAges()
-	if a.after = m.Info().Policy.ColdAfter; a.after == 0 || now.Before(a.next) {
+	a.after = m.Info().Policy.ColdAfter
+	if a.after == 0 || now.Before(a.next) {
 		return nil
 	}
 	open := lowest(m.own.head(), catalog.Hot)
@@ -256,7 +259,8 @@ func (m *Medium) LearnAges(ctx context.Context) (err error) {
 		if !due.After(now) {
 			return false
 		}
-		if a.next = due; written.After(now) { // The clock of an earlier primary was ahead.
+		a.next = due
+		if written.After(now) { // The clock of an earlier primary was ahead.
 			a.next = now.Add(a.after)
 		}
 		return true

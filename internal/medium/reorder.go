@@ -141,7 +141,8 @@ func packRuns(runs []Run, paged segment.Kind, limit atoll.BlockNo) (records []se
 	for blocks := atoll.BlockNo(0); n < len(runs); n++ {
 		r := runs[n]
 		aligned := r.Kind == paged && r.Key%ReorderBlocks == 0
-		if blocks += r.Blocks; n > 0 && (aligned || blocks > limit || !segment.Fits(len(records)+1, int(blocks))) {
+		blocks += r.Blocks
+		if n > 0 && (aligned || blocks > limit || !segment.Fits(len(records)+1, int(blocks))) {
 			break
 		}
 		if n > 0 && r.Kind == paged {

@@ -32,7 +32,8 @@ func (m *Medium) resolve(ctx context.Context, o atoll.Ordinal, block atoll.Block
 		return extent{from: s.body(m.id, o), at: block, blocks: atoll.MaxSegmentBlocks}, cipher, nil
 	}
 	to, at, n, ok := r.find(block)
-	if s = m.table.at(to); !ok || s == nil {
+	s = m.table.at(to)
+	if !ok || s == nil {
 		return e, cipher, errNoBlock(m.id, o, block)
 	}
 	return extent{from: s.body(m.id, to), at: at, blocks: n}, cipher, nil

@@ -131,7 +131,8 @@ func (h *Home) readBackup(path string) (*catalog.Backup, error) {
 
 // recoveryCA returns the server's own CA, or else that of the file at path, or that of backup.
 func (h *Home) recoveryCA(path string, backup *catalog.Backup) (ca *pki.CA, err error) {
-	if ca = h.Authority(); ca != nil {
+	ca = h.Authority()
+	if ca != nil {
 		return ca, nil
 	}
 	if path != "" {

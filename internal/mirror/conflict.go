@@ -119,7 +119,8 @@ func (g *Manager) compare(ctx context.Context, m catalog.Mirror) error {
 // recordConflict records a conflict, and returns true, if the record still has the revision that was judged.
 func (g *Manager) recordConflict(ctx context.Context, m catalog.Mirror, judged string, conflict catalog.MirrorConflict) (current bool, err error) {
 	_, err = g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
-		if current = revision(*now) == judged; current {
+		current = revision(*now) == judged
+		if current {
 			now.Conflict = conflict
 		}
 		return nil

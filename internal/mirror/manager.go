@@ -272,7 +272,8 @@ func (t *keyedMutex[K]) take(ctx context.Context, key K) (release func(), err er
 	leave := func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if x.users--; x.users == 0 {
+		x.users--
+		if x.users == 0 {
 			delete(t.held, key)
 		}
 	}

@@ -49,7 +49,8 @@ func editOverwritten(ctx context.Context, o *mediaset.Handle, want func(medium.V
 			if v := &st.Versions[i]; wrong(*v) {
 				props := map[string]string{}
 				maps.Copy(props, v.Props)
-				if delete(props, propOverwritten); want(*v) {
+				delete(props, propOverwritten)
+				if want(*v) {
 					props[propOverwritten] = "true"
 				}
 				v.Props = props

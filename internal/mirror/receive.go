@@ -239,7 +239,8 @@ func checkBatch(batch *atollv1.GetMirrorPagesResponse, from, size int64) (end in
 		if e.Offset < from || e.Offset > size || e.Length <= 0 || e.Length > size-e.Offset || (e.Offset|e.Length)%atoll.BlockSize != 0 {
 			return 0, fmt.Errorf("an extent of %d bytes at %d: want whole pages between %d and %d: %w", e.Length, e.Offset, from, size, atoll.ErrInvalid)
 		}
-		if from = e.Offset + e.Length; !e.Zero {
+		from = e.Offset + e.Length
+		if !e.Zero {
 			data += e.Length
 		}
 	}

@@ -78,7 +78,8 @@ func (g *Manager) changeRole(ctx context.Context, m catalog.Mirror, during catal
 func (g *Manager) rollBack(ctx context.Context, m catalog.Mirror, command string) error {
 	mine := false
 	m, err := g.cat.UpdateMirror(ctx, m, func(m *catalog.Mirror) error {
-		if mine = m.Command == command; mine {
+		mine = m.Command == command
+		if mine {
 			setRole(m, formerRole(m.Role))
 		}
 		return nil
@@ -120,7 +121,8 @@ func (g *Manager) demote(ctx context.Context, m catalog.Mirror) (finish func(*ca
 	}
 	versions := make([]uint64, len(all))
 	for i, have := range all {
-		if versions[i] = have.number(m.Pending.ID); versions[i] == 0 {
+		versions[i] = have.number(m.Pending.ID)
+		if versions[i] == 0 {
 			return nil, fmt.Errorf("another command has changed mirror %q meanwhile: %w", m.Name, atoll.ErrConflict)
 		}
 	}

@@ -29,7 +29,8 @@ func (g *Manager) Run(ctx context.Context) {
 		st, wanted := g.cat.State(), map[string]bool{}
 		if g.opts.Leads() {
 			for _, m := range st.Mirrors {
-				if wanted[m.ID] = true; running[m.ID] == nil {
+				wanted[m.ID] = true
+				if running[m.ID] == nil {
 					ctx, cancel := context.WithCancel(ctx)
 					running[m.ID] = cancel
 					// The loops are separate, so that a transfer or an unreachable cluster does not delay maintenance.
@@ -143,7 +144,8 @@ func (g *Manager) tidy(ctx context.Context, m catalog.Mirror) error {
 		if now.Current().ID != current || now.Role != m.Role {
 			return nil
 		}
-		if now.Snapshots = whole; requirePending(*now, now.Current().ID) == nil { // The pending snapshot has just arrived.
+		now.Snapshots = whole
+		if requirePending(*now, now.Current().ID) == nil { // The pending snapshot has just arrived.
 			now.Copied, now.Bytes = now.Pending.Time, pendingBytes(*now)
 		}
 		now.Pending = nil
@@ -182,7 +184,8 @@ func (g *Manager) report(ctx context.Context, m catalog.Mirror) error {
 			return err
 		}
 		_, err = g.cat.UpdateRemoteCopy(ctx, rec, remote.Name, func(c *catalog.RemoteCopy) {
-			if c.Interval, c.Error = m.Interval, problem; c.Since.IsZero() {
+			c.Interval, c.Error = m.Interval, problem
+			if c.Since.IsZero() {
 				c.Since = time.Now().UTC()
 			}
 			if !c.Last.Time.Equal(m.Copied) && len(m.Snapshots) > 0 {

@@ -76,7 +76,8 @@ func commonBase(own []catalog.MirrorSnapshot, theirs []string) int {
 // oldest, one of which the other cluster is known to have.
 func appendSnapshot(m *catalog.Mirror, versions []uint64) {
 	m.Snapshots = append(m.Snapshots, catalog.MirrorSnapshot{ID: m.Pending.ID, Time: m.Pending.Time, Versions: versions})
-	if m.Pending = nil; len(m.Snapshots) > maxSnapshots {
+	m.Pending = nil
+	if len(m.Snapshots) > maxSnapshots {
 		m.Snapshots = slices.Delete(m.Snapshots, 2, 3)
 	}
 }
@@ -106,7 +107,8 @@ func (g *Manager) ExchangeMirror(ctx context.Context, r *atollv1.ExchangeMirrorR
 		if interval := r.Interval.AsDuration(); m.Role == catalog.MirrorSource && checkInterval(interval) == nil {
 			m.Interval = interval
 		}
-		if out.Fresh = r.Advance && m.Role == catalog.MirrorSource && (r.Restart || m.Current().ID == out.Base); out.Fresh { // MR2
+		out.Fresh = r.Advance && m.Role == catalog.MirrorSource && (r.Restart || m.Current().ID == out.Base)
+		if out.Fresh { // MR2
 			m.Pending = &catalog.PendingSnapshot{ID: id, Time: time.Now().UTC()}
 		}
 		return nil
@@ -245,7 +247,8 @@ func sendChanges(ctx context.Context, pages pageSource, from int64, send func(*a
 				size += length
 			}
 			extents = append(extents, &atollv1.Extent{Offset: off, Length: length, Zero: hole})
-			if off, n = off+length, n-length; size == batchBytes || len(extents) == batchExtents {
+			off, n = off+length, n-length
+			if size == batchBytes || len(extents) == batchExtents {
 				failed = flush(false)
 			}
 		}

@@ -132,7 +132,8 @@ func (l *Link) Retire() {
 
 // Shutdown is Retire, but ends the link after the given time in any case. It does not wait.
 func (l *Link) Shutdown(limit time.Duration) {
-	if l.Retire(); l.conn.SetReadDeadline(time.Now().Add(limit)) != nil {
+	l.Retire()
+	if l.conn.SetReadDeadline(time.Now().Add(limit)) != nil {
 		l.Close()
 	}
 }

@@ -102,7 +102,8 @@ func (s *Stream) Write(p []byte) (int, error) {
 		if s.detached {
 			return len(p), nil
 		}
-		if n += s.write(p[n:]); n == len(p) {
+		n += s.write(p[n:])
+		if n == len(p) {
 			return n, nil
 		}
 		s.link.out.wanted.Signal()
@@ -150,7 +151,8 @@ func (s *Stream) Close() error {
 	defer s.link.notify()
 	s.link.mu.Lock()
 	defer s.link.mu.Unlock()
-	if s.in, s.writeClosed = (bytes.Buffer{}), true; !s.detached {
+	s.in, s.writeClosed = (bytes.Buffer{}), true
+	if !s.detached {
 		s.link.sendSoon(frame{kind: kindClose, stream: s.id})
 		s.detach()
 	}
@@ -193,7 +195,8 @@ func (s *Stream) write(p []byte) int {
 	for from := 0; from < n; from += maxPayload {
 		o.queue = frame{kind: kindData, stream: s.id, payload: p[from:min(from+maxPayload, n)]}.append(o.queue)
 	}
-	if s.credit -= n; n < len(p) && s.credit > 0 && !s.waiting {
+	s.credit -= n
+	if n < len(p) && s.credit > 0 && !s.waiting {
 		s.waiting, o.waiting = true, append(o.waiting, s)
 	}
 	return n
@@ -202,7 +205,8 @@ func (s *Stream) write(p []byte) int {
 func (s *Stream) detach() {
 	s.detached, s.finished = true, true
 	s.signal()
-	if delete(s.link.streams, s.id); s.link.retired {
+	delete(s.link.streams, s.id)
+	if s.link.retired {
 		s.link.out.wanted.Signal()
 	}
 }

@@ -58,7 +58,8 @@ func AllMedia(ctx context.Context, cat *catalog.Catalog) ([]catalog.Medium, erro
 			return nil, err
 		}
 		for _, m := range gone {
-			if after = m.ID; m.State == catalog.MediumDetached {
+			after = m.ID
+			if m.State == catalog.MediumDetached {
 				out = append(out, GoneName(m))
 			}
 		}

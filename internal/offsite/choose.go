@@ -62,7 +62,8 @@ func (ch Chooser) One(spec string) (_ Copy, notes []string, err error) {
 	if intact, found := h.newestIntact(); found && (versioned || intact.Version == c.Version) {
 		c = intact // The version may have been copied twice.
 	}
-	if c.Location = c.Meta.location(); h.Name == name || h.Name == c.Meta.Name || h.hasSource(name) {
+	c.Location = c.Meta.location()
+	if h.Name == name || h.Name == c.Meta.Name || h.hasSource(name) {
 		c.Location = h.Location
 	}
 	if !versioned {
@@ -165,7 +166,8 @@ func (ch Chooser) until(media []history) (kept []history) {
 				n = i + 1
 			}
 		}
-		if h.copies = h.copies[:n]; n > 0 {
+		h.copies = h.copies[:n]
+		if n > 0 {
 			kept = append(kept, h)
 		}
 	}

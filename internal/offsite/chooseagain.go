@@ -38,7 +38,8 @@ func (ch Chooser) preferResumable(h history, name string, newest Copy) (_ Copy, 
 	if !found {
 		return newest, nil
 	}
-	if c.Location = newest.Location; c.Version != newest.Version {
+	c.Location = newest.Location
+	if c.Version != newest.Version {
 		notes = append(notes, fmt.Sprintf("passed over: %s, to resume the restore of %s", newest.Label(), c.Label()))
 	}
 	return c, notes
@@ -64,7 +65,8 @@ func (ch Chooser) continueGroup(best *group, groups []*group, media []history) g
 	follows := ""
 	for _, h := range media {
 		if c, here := ch.restoredCopy(h); here {
-			if groups, follows = having(c), h.Name; len(groups) == 0 {
+			groups, follows = having(c), h.Name
+			if len(groups) == 0 {
 				return groupChoice{follows: follows}
 			}
 		}

@@ -33,7 +33,8 @@ func (g *group) restoresAll(sources []string) bool {
 // substitute returns the group's copy of a medium in place of a newer one, and notes that in p.
 func (g groupChoice) substitute(p *Plan, newest Copy) Copy {
 	c := g.copies[newest.Medium]
-	if c.Location = newest.Location; c.Version != newest.Version {
+	c.Location = newest.Location
+	if c.Version != newest.Version {
 		why := "since not all its group has a copy of that instant"
 		if g.follows != "" {
 			why = fmt.Sprintf("to match the earlier restore of %q", g.follows)
@@ -51,7 +52,8 @@ func (ch Chooser) Together(p *Plan, specs []string) error {
 	members, free := map[series]int{}, map[int]bool{}
 	for i, c := range p.Copies {
 		_, byName, _ := ch.lookup(specs[i])
-		if free[i] = !strings.Contains(specs[i], "@") && (byName || history{source: c.Medium}.hasSource(specs[i])); free[i] {
+		free[i] = !strings.Contains(specs[i], "@") && (byName || history{source: c.Medium}.hasSource(specs[i]))
+		if free[i] {
 			s := all.seriesOf[c.Medium]
 			members[s]++
 			groups[s] = filter(groups[s], func(g *group) bool {

@@ -16,7 +16,8 @@ type claims struct {
 func (ch Chooser) liveClaims() claims {
 	c := claims{map[string][]history{}, map[string][]history{}}
 	for _, h := range ch.until(ch.media) {
-		if h.Location = ch.locationThen(h); h.Deleted || h.Name == "" {
+		h.Location = ch.locationThen(h)
+		if h.Deleted || h.Name == "" {
 			continue
 		}
 		c.named[h.Name] = append(c.named[h.Name], h)

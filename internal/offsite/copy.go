@@ -59,7 +59,8 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	r.explain(j, result)
 	stored := describe(result.Copy)
 	state, err := r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) {
-		if c.Error = ""; !stored.precedes(c.Last) {
+		c.Error = ""
+		if !stored.precedes(c.Last) {
 			c.Last = stored.good()
 		}
 		if c.Wanted == j.Version {

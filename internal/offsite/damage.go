@@ -54,7 +54,8 @@ func reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, sto
 				if damage.Unnoted != state.Damage.Unnoted {
 					unnoted = damage.Unnoted
 				}
-				if applied = c.Last.ID == state.Last.ID; applied { // Otherwise a copy has ended meanwhile.
+				applied = c.Last.ID == state.Last.ID
+				if applied { // Otherwise a copy has ended meanwhile.
 					c.Last, c.Damage = last, damage
 				}
 				c.Damage.Unnoted = unnoted
@@ -82,7 +83,8 @@ func assess(state catalog.RemoteCopy, copies []Copy, found verdicts) (last catal
 		verdict, checked := found[c.ID]
 		checkedBefore := state.Damage.Unnoted && c.ID == state.Last.ID
 		c.Damaged = c.Damaged || verdict.damaged || damage.Unnoted && !checked && !checkedBefore
-		if damage.Newest = errors.Is(c.Restorable(), atoll.ErrCorrupt); damage.Newest {
+		damage.Newest = errors.Is(c.Restorable(), atoll.ErrCorrupt)
+		if damage.Newest {
 			damage.Copies++
 		} else if c.Restorable() == nil && !verdict.archived {
 			last, lost = c.good(), lost && c.ID != state.Last.ID

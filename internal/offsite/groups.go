@@ -58,7 +58,8 @@ func groupsBy(media []history, groupOf func(Copy) catalog.CopyGroup) map[series]
 			}
 			g := found[s][id]
 			if !g.restores(h.source) { // A retry may have stored the version twice.
-				if g.copies[h.source] = c; c.Restorable() == nil {
+				g.copies[h.source] = c
+				if c.Restorable() == nil {
 					g.intact++
 				}
 			}

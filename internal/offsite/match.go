@@ -41,7 +41,8 @@ func (h history) describe() string {
 // narrow keeps some copies, and drops the media that then have none.
 func narrow(media []history, keep func(history, Copy) bool) (kept []history) {
 	for _, h := range media {
-		if h.copies = filter(h.copies, func(c Copy) bool { return keep(h, c) }); len(h.copies) > 0 {
+		h.copies = filter(h.copies, func(c Copy) bool { return keep(h, c) })
+		if len(h.copies) > 0 {
 			kept = append(kept, h)
 		}
 	}
@@ -51,8 +52,10 @@ func narrow(media []history, keep func(history, Copy) bool) (kept []history) {
 // lookup returns what a source, a name or an ID stands for. A medium's present name stands for all
 // its copies, and a former name for those that were made under it.
 func (l Listing) lookup(text string) (media []history, byName bool, err error) {
-	if media = filter(l.media, func(h history) bool { return h.hasSource(text) }); len(media) == 0 && text != "" {
-		if media = narrow(l.media, func(h history, c Copy) bool { return h.Name == text || c.Meta.Name == text }); len(media) > 0 {
+	media = filter(l.media, func(h history) bool { return h.hasSource(text) })
+	if len(media) == 0 && text != "" {
+		media = narrow(l.media, func(h history, c Copy) bool { return h.Name == text || c.Meta.Name == text })
+		if len(media) > 0 {
 			return media, true, nil
 		}
 		media = narrow(l.media, func(_ history, c Copy) bool {

@@ -180,7 +180,8 @@ func (p *retentionPass) forget(ctx context.Context, c Copy) error {
 // fail shows an error in a medium's record, unless that already shows one.
 func (p *retentionPass) fail(ctx context.Context, id atoll.MediumID, cause error) {
 	failure := fmt.Errorf("old copies were not deleted: %w", cause)
-	if p.failure = cmp.Or(p.failure, failure); id == 0 || ctx.Err() != nil {
+	p.failure = cmp.Or(p.failure, failure)
+	if id == 0 || ctx.Err() != nil {
 		return
 	}
 	rec, err := p.cat.Medium(ctx, id)
@@ -304,7 +305,8 @@ func keptBy(r settings.Rule, copies []Copy) (kept []Copy) {
 	periods := map[time.Time]bool{}
 	for i, c := range slices.Backward(copies) {
 		period := r.Period(c.Time)
-		if periods[period] = true; len(periods) > r.Keep {
+		periods[period] = true
+		if len(periods) > r.Keep {
 			break
 		}
 		endsPeriod := i == len(copies)-1 || !period.Equal(r.Period(copies[i+1].Time))

@@ -377,7 +377,8 @@ func (r *Runner) finish(ctx context.Context, j *job, failure error) error {
 	if err != nil {
 		return err
 	}
-	if rec.Failures++; rec.Cancel && failure != nil {
+	rec.Failures++
+	if rec.Cancel && failure != nil {
 		failure, j.Cancel = context.Canceled, true
 	}
 	if !rec.Active() || rec.Process != j.Process {

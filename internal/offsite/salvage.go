@@ -38,7 +38,8 @@ type losses struct {
 
 func (l *losses) add(off, n int64) {
 	l.bytes += n
-	if l.truncated = len(l.ranges) == maxLost; !l.truncated {
+	l.truncated = len(l.ranges) == maxLost
+	if !l.truncated {
 		l.ranges = append(l.ranges, [2]int64{off, n})
 	}
 }
@@ -118,7 +119,8 @@ func (r *Runner) listLostFiles(ctx context.Context, j *job, rec catalog.Medium, 
 		if !utf8.ValidString(path) {
 			path = strconv.Quote(path)
 		}
-		if length += len(path); length <= maxListedPaths {
+		length += len(path)
+		if length <= maxListedPaths {
 			loss.Files = append(loss.Files, path)
 		} else {
 			r.opts.Log.Warn("file restored with holes", "task", j.ID, "path", path)

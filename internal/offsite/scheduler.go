@@ -161,7 +161,8 @@ func (r *Runner) runRule(ctx context.Context, rule catalog.RemoteRule) error {
 	if err == nil {
 		failure := r.startGroup(ctx, rule)
 		_, err = r.cat.UpdateRemoteRule(ctx, rule.Name, func(now *catalog.RemoteRule) error {
-			if now.State.Partial, now.State.Error = failure != nil, ""; failure != nil {
+			now.State.Partial, now.State.Error = failure != nil, ""
+			if failure != nil {
 				now.State.Error = fmt.Sprintf("%.500s", failure)
 			}
 			return nil

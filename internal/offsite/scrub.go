@@ -46,7 +46,8 @@ func (r *Runner) recordVerification(ctx context.Context, j catalog.RemoteJob, fa
 		return
 	}
 	_, err := r.cat.UpdateRemote(ctx, j.Remote, func(rec *catalog.Remote) {
-		if rec.Scrub.Ended, rec.Scrub.Error = time.Now().UTC(), ""; failure != nil {
+		rec.Scrub.Ended, rec.Scrub.Error = time.Now().UTC(), ""
+		if failure != nil {
 			rec.Scrub.Error = fmt.Sprintf("%.500s", failure)
 		}
 		completed := failure == nil || errors.Is(failure, atoll.ErrCorrupt) || errors.Is(failure, objstore.ErrArchived)

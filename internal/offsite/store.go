@@ -67,7 +67,8 @@ func open(ctx context.Context, rec catalog.Remote, how access) (_ *Store, err er
 	if err != nil {
 		return nil, err
 	}
-	if config.Rate = how.rate; !how.job {
+	config.Rate = how.rate
+	if !how.job {
 		config.Attempts, config.Timeout = callAttempts, callTimeout
 	}
 	opts := remote.Options{Plaintext: rec.KeyFile == "", Create: how.create, Memory: how.memory}

@@ -89,7 +89,8 @@ func (l *Flow) Ask(now time.Duration, inFlight, queued Load) (blocks int) {
 		l.progress = now
 	}
 	if inFlight.Writes+queued.Writes > lightWrites || inFlight.Blocks+queued.Blocks > lightBlocks {
-		if l.heavyUntil = now + lightAfter; now < l.lightUntil {
+		l.heavyUntil = now + lightAfter
+		if now < l.lightUntil {
 			l.fair.until.CompareAndSwap(int64(l.lightUntil), 0) // It need not make way for itself.
 			l.lightUntil = 0
 		}
@@ -98,7 +99,8 @@ func (l *Flow) Ask(now time.Duration, inFlight, queued Load) (blocks int) {
 	if lastDone := l.lightUntil - lightFor; l.slow > 0 && now-lastDone < behindGap {
 		f.pause(now, l.slow*3/2) // What is in flight takes the first two thirds.
 	}
-	if l.slow = 0; l.light(now) || !f.active(now) {
+	l.slow = 0
+	if l.light(now) || !f.active(now) {
 		return math.MaxInt
 	}
 	f.mu.Lock()
@@ -109,7 +111,8 @@ func (l *Flow) Ask(now time.Duration, inFlight, queued Load) (blocks int) {
 		l.wanted, l.since = max(min(queued.cost(), f.window), 1), now
 		f.waiting = append(f.waiting, l)
 	}
-	if f.grant(now, l); l.granted == 0 {
+	f.grant(now, l)
+	if l.granted == 0 {
 		return 0
 	}
 	l.counted, l.granted = l.counted+l.granted, 0
@@ -139,15 +142,18 @@ func (l *Flow) Report(now time.Duration, inFlight Load, waits bool) {
 
 // Done notes that a batch is durable, and how long that took.
 func (l *Flow) Done(now, took time.Duration) {
-	if l.progress = now; !l.light(now) {
+	l.progress = now
+	if !l.light(now) {
 		return
 	}
 	// The estimate creeps up, so that it follows a disk or link that has become slower.
-	if l.fastest += l.fastest >> 12; l.fastest == 0 || took < l.fastest {
+	l.fastest += l.fastest >> 12
+	if l.fastest == 0 || took < l.fastest {
 		l.fastest = max(took, 1)
 	}
 	steady := now < l.lightUntil
-	if l.lightUntil = now + lightFor; !steady {
+	l.lightUntil = now + lightFor
+	if !steady {
 		return
 	}
 	f := l.fair
@@ -201,7 +207,8 @@ func (f *Fair) grant(now time.Duration, caller *Flow) {
 		}
 		f.waiting = slices.Delete(f.waiting, 0, 1)
 		l.granted, l.wanted = l.wanted, 0
-		if f.used += l.granted; l != caller {
+		f.used += l.granted
+		if l != caller {
 			l.wake()
 		}
 	}

@@ -137,11 +137,13 @@ func (a *Account) count(ctx context.Context) error {
 			return err
 		}
 		exact, _ = a.takes()
-		if left, full = a.over(exact); full == nil {
+		left, full = a.over(exact)
+		if full == nil {
 			left = max(left, tallyBytes) // or whoever overwrites would wait for one after the other
 		}
 	}
-	if a.full = full; full != nil {
+	a.full = full
+	if full != nil {
 		a.until = time.Now().Add(tallySum)
 	}
 	a.left.Store(left)
@@ -153,7 +155,8 @@ func (a *Account) count(ctx context.Context) error {
 func (a *Account) over(live int64) (left int64, full error) {
 	left = math.MaxInt64
 	if a.own > 0 {
-		if left = a.own - live; left <= 0 {
+		left = a.own - live
+		if left <= 0 {
 			full = fmt.Errorf("the quota of %q, %d bytes, is used up: %w", a.name, a.own, atoll.ErrNoSpace)
 		}
 	}

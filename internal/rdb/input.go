@@ -56,7 +56,8 @@ func (in *input) has(n int) bool {
 	in.buf, in.pos = in.buf[:copy(in.buf, in.buf[in.pos:])], 0
 	for len(in.buf) < n {
 		got, err := in.source.Read(in.buf[len(in.buf):cap(in.buf)])
-		if in.buf = in.buf[:len(in.buf)+got]; err != nil {
+		in.buf = in.buf[:len(in.buf)+got]
+		if err != nil {
 			if !errors.Is(err, io.EOF) {
 				in.r.fail(err)
 			}

@@ -218,7 +218,8 @@ func (r *Reader) record() bool {
 
 // auxiliary reads a fact about the server that wrote the file.
 func (r *Reader) auxiliary() {
-	if r.name = r.string(r.name); string(r.name) != "repl-stream-db" {
+	r.name = r.string(r.name)
+	if string(r.name) != "repl-stream-db" {
 		r.skipString()
 		return
 	}

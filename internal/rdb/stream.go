@@ -105,7 +105,8 @@ func entriesRead(delivered, last ID, seen extent) int64 {
 }
 
 func (r *Reader) streamNode(seen *extent) {
-	if r.name = r.string(r.name); len(r.name) != rawIDSize {
+	r.name = r.string(r.name)
+	if len(r.name) != rawIDSize {
 		r.damaged("a stream node has an id of %d bytes", len(r.name))
 		return
 	}
@@ -129,7 +130,8 @@ func (r *Reader) streamNode(seen *extent) {
 		if id.compare(seen.last) <= 0 || len(fields) == 0 {
 			r.damaged("stream entry %v is empty or out of order", id)
 		}
-		if seen.last, seen.length = id, seen.length+1; seen.length == 1 {
+		seen.last, seen.length = id, seen.length+1
+		if seen.length == 1 {
 			seen.first = id
 		}
 		r.emit(Item{Kind: Entry, ID: id, Fields: fields})

@@ -128,7 +128,8 @@ func (t *text) decompress() {
 			t.packed -= int64(control + 2)
 			continue
 		}
-		if t.packed -= 2; n == 7 {
+		t.packed -= 2
+		if n == 7 {
 			n += int(in.byte())
 			t.packed--
 		}
@@ -144,7 +145,8 @@ func (t *text) decompress() {
 		}
 	}
 	t.window = w
-	if t.r.inflated += int64(len(w) - t.given); t.r.maxInflated > 0 && t.r.inflated > t.r.maxInflated {
+	t.r.inflated += int64(len(w) - t.given)
+	if t.r.maxInflated > 0 && t.r.inflated > t.r.maxInflated {
 		t.r.fail(fmt.Errorf("it decompresses to more than %s: %w", atoll.FormatSize(t.r.maxInflated), atoll.ErrTooLarge))
 	}
 	if made := int64(len(w) - t.given); t.packed < 0 || made > t.left || (t.packed == 0) != (made == t.left) {
@@ -173,7 +175,8 @@ func (t *text) appendTo(dst []byte, n int64) []byte {
 // string reads a whole string into the memory of buf.
 func (r *Reader) string(buf []byte) []byte {
 	t := r.open()
-	if buf = reuse(buf); !r.fits(buf, uint64(t.left)) {
+	buf = reuse(buf)
+	if !r.fits(buf, uint64(t.left)) {
 		return buf
 	}
 	return t.appendTo(buf, t.left)

@@ -117,7 +117,8 @@ func (r *Reader) stringValue() {
 	}
 	for at := int64(0); r.err == nil; at += PartSize {
 		r.value = t.appendTo(reuse(r.value), min(t.left, PartSize))
-		if r.emit(Item{Kind: StringPart, Value: r.value, Number: at}); t.left == 0 {
+		r.emit(Item{Kind: StringPart, Value: r.value, Number: at})
+		if t.left == 0 {
 			return
 		}
 	}
@@ -240,7 +241,8 @@ func (r *Reader) hash(encoding byte) {
 		r.repeat(func() {
 			var expiry int64
 			if encoding != typeHash && !valkey {
-				if expiry = r.count(); expiry != 0 {
+				expiry = r.count()
+				if expiry != 0 {
 					expiry = max(expiry+earliest-1, 1)
 				}
 			}

@@ -11,7 +11,8 @@ const timedVersion = 12
 // BeginTimed is Begin for a file that has values of the type TimedHash. Valkey has its own encoding
 // for them, and neither server reads the other's; forValkey chooses Valkey's.
 func (w *Writer) BeginTimed(forValkey bool) {
-	if w.valkey = forValkey; forValkey {
+	w.valkey = forValkey
+	if forValkey {
 		w.buf = fmt.Appendf(w.buf, "%s%03d", valkeyMagic, valkeyVersion)
 	} else {
 		w.buf = fmt.Appendf(w.buf, "%s%04d", redisMagic, timedVersion)
@@ -21,7 +22,8 @@ func (w *Writer) BeginTimed(forValkey bool) {
 // TimedFields begins the value of a TimedHash with n fields, of which the first expires at a time in
 // ms since 1970.
 func (w *Writer) TimedFields(n, earliest int64) {
-	if w.earliest = earliest; !w.valkey {
+	w.earliest = earliest
+	if !w.valkey {
 		w.time(earliest)
 	}
 	w.Count(n)

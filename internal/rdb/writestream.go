@@ -53,7 +53,8 @@ func (w *Writer) Stream(s StreamValue) {
 	var nodes int64
 	var fill nodeFill
 	for id, fields := range s.Entries {
-		if seen.length++; seen.length == 1 {
+		seen.length++
+		if seen.length == 1 {
 			seen.first = id
 		}
 		if fill.add(fields) {
@@ -96,7 +97,8 @@ func (w *Writer) nodes(entries iter.Seq2[ID, [][]byte]) {
 			w.node(&n)
 			n = node{base: id, body: listpackBody{bytes: reuse(n.body.bytes)}}
 		}
-		if n.add(id, fields); w.err != nil {
+		n.add(id, fields)
+		if w.err != nil {
 			return
 		}
 	}
@@ -113,7 +115,8 @@ type node struct {
 
 func (n *node) add(id ID, fields [][]byte) {
 	count := len(fields) / 2
-	if n.entries++; n.entries == 1 {
+	n.entries++
+	if n.entries == 1 {
 		for i := range count {
 			n.names = append(n.names, bytes.Clone(fields[2*i]))
 		}

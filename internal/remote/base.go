@@ -87,7 +87,8 @@ func (c *copier) findInterrupted(ctx context.Context, refs []ref) error {
 		if f.stage != stageBegun {
 			continue
 		}
-		if c.superseded = append(c.superseded, f.Name); len(c.superseded) > candidates {
+		c.superseded = append(c.superseded, f.Name)
+		if len(c.superseded) > candidates {
 			continue
 		}
 		rec, err := c.getRecord(ctx, f.Name)
@@ -185,7 +186,8 @@ func (c *copier) sessionPages(ctx context.Context, session uint64) cursor {
 					return extent{}, err
 				}
 			}
-			if done = len(listed) == 0; done {
+			done = len(listed) == 0
+			if done {
 				return extent{}, nil
 			}
 			g := listed[0]

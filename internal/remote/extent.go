@@ -132,7 +132,8 @@ func (d *extentDecoder) err() error {
 
 func (d *extentDecoder) number(minimum, maximum uint64) uint64 {
 	v, n := binary.Uvarint(d.data)
-	if d.bad = d.bad || n <= 0 || v < minimum || v > maximum; d.bad {
+	d.bad = d.bad || n <= 0 || v < minimum || v > maximum
+	if d.bad {
 		return 0
 	}
 	d.data = d.data[n:]
@@ -140,7 +141,8 @@ func (d *extentDecoder) number(minimum, maximum uint64) uint64 {
 }
 
 func (d *extentDecoder) take(n int) []byte {
-	if d.bad = d.bad || len(d.data) < n; d.bad {
+	d.bad = d.bad || len(d.data) < n
+	if d.bad {
 		return make([]byte, n)
 	}
 	p := d.data[:n]

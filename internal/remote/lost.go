@@ -31,10 +31,12 @@ func (r *Remote) findLost(ctx context.Context, m mediumDir, prefix string, index
 			if !ok {
 				return true
 			}
-			if b.final = len(listed) < r.checkedPacks || g.id == b.last; !b.final {
+			b.final = len(listed) < r.checkedPacks || g.id == b.last
+			if !b.final {
 				return false
 			}
-			if b.last = g.id; g.Archived {
+			b.last = g.id
+			if g.Archived {
 				return true
 			}
 			if g.dropped == 0 {

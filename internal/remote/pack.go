@@ -66,7 +66,8 @@ func decodeTable(body []byte) (*packTable, error) {
 func (t *packTable) in(p packRef) []extent {
 	list := make([]extent, len(t.extents))
 	for i, e := range t.extents {
-		if list[i] = e; !e.hole() {
+		list[i] = e
+		if !e.hole() {
 			list[i].pack = p
 		}
 	}
@@ -145,7 +146,8 @@ func (b *packBuilder) add(page, slot uint64, data []byte) {
 
 func (b *packBuilder) addFrame(pages []byte) {
 	start := len(b.out)
-	if b.out = b.encoder.EncodeAll(pages, b.out); len(b.out)-start >= len(pages) {
+	b.out = b.encoder.EncodeAll(pages, b.out)
+	if len(b.out)-start >= len(pages) {
 		b.out = append(b.out[:start], pages...)
 	}
 	if b.cipher != nil {

@@ -83,7 +83,8 @@ func (c *readCache) getOrReserve(key any) (value any, busy <-chan struct{}) {
 		c.order.MoveToFront(e)
 		return e.Value.(cacheEntry).value, nil
 	}
-	if busy = c.loading[key]; busy == nil {
+	busy = c.loading[key]
+	if busy == nil {
 		c.loading[key] = make(chan struct{})
 	}
 	return nil, busy

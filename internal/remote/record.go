@@ -128,7 +128,8 @@ func (r *Remote) readCopies(ctx context.Context, refs []ref) ([]storedCopy, erro
 	copies := make([]storedCopy, len(refs))
 	err := inParallel(ctx, smallRequests, len(refs), func(ctx context.Context, _ *struct{}, i int) error {
 		rec, err := r.getRecord(ctx, refs[i].Name)
-		if copies[i] = (storedCopy{refs[i].id, rec, err}); isDamage(err) {
+		copies[i] = (storedCopy{refs[i].id, rec, err})
+		if isDamage(err) {
 			return nil
 		}
 		return err

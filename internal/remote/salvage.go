@@ -84,7 +84,8 @@ func (s *salvager) extents(ctx context.Context, of run) cursor {
 			until = min(until, next.page)
 		}
 		gap := skipped && end < until
-		if skipped = false; gap {
+		skipped = false
+		if gap {
 			return extent{page: end, count: until - end, pack: unsentPack()}, nil
 		}
 		end = next.end()

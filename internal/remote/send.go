@@ -49,7 +49,8 @@ func (c *copier) changes(ctx context.Context) (_ cursor, stop func()) {
 			return more
 		})
 		if failed == nil {
-			if failed = err; err == nil {
+			failed = err
+			if err == nil {
 				failed = ctx.Err() // A truncated list must not pass as complete.
 			}
 		}
@@ -184,7 +185,8 @@ func (c *copier) plan(ctx context.Context, submit func(*batch) error) error {
 				n = min(n, uint64(c.packPages-b.unsent))
 				b.unsent += int(n)
 			}
-			if b.extents = append(b.extents, e.cut(n)); b.unsent < c.packPages && len(b.extents) < 2*packPages {
+			b.extents = append(b.extents, e.cut(n))
+			if b.unsent < c.packPages && len(b.extents) < 2*packPages {
 				continue
 			}
 			if b.number == math.MaxUint32 {
@@ -193,7 +195,8 @@ func (c *copier) plan(ctx context.Context, submit func(*batch) error) error {
 			if err := submit(b); err != nil {
 				return err
 			}
-			if b = (&batch{number: b.number + 1, done: make(chan struct{})}); b.number%heldEvery == 0 {
+			b = (&batch{number: b.number + 1, done: make(chan struct{})})
+			if b.number%heldEvery == 0 {
 				if err := c.held(ctx, stageBegun); err != nil {
 					return err
 				}
@@ -279,7 +282,8 @@ func (w *packer) read(ctx context.Context, unsent cursor, pages int) error {
 		for e.count > 0 {
 			part := e.cut(uint64(len(free) / PageSize))
 			pieces = append(pieces, piece{page: part.page, data: free[:part.bytes():part.bytes()]})
-			if free = free[part.bytes():]; len(free) == 0 {
+			free = free[part.bytes():]
+			if len(free) == 0 {
 				if err := flush(); err != nil {
 					return err
 				}

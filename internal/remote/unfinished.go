@@ -29,7 +29,8 @@ func (r *Remote) Unfinished(ctx context.Context) ([]Copy, error) {
 	copies, counted := make([]Copy, len(stored)), map[uint64]bool{}
 	for i, c := range slices.Backward(stored) {
 		sessions := []uint64{c.id.session}
-		if copies[i] = c.describe(nil); c.record != nil {
+		copies[i] = c.describe(nil)
+		if c.record != nil {
 			sessions = c.record.Sessions
 		}
 		for _, session := range sessions {

@@ -28,7 +28,8 @@ func (r *Remote) listPacks(ctx context.Context, m mediumDir, after *packID, limi
 		if !ok {
 			return true
 		}
-		if b.final = len(b.packs) < limit || g.id == b.last; b.final {
+		b.final = len(b.packs) < limit || g.id == b.last
+		if b.final {
 			b.packs[g.id], b.last = append(b.packs[g.id], g), g.id
 		}
 		return b.final

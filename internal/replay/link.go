@@ -135,7 +135,8 @@ func (r *reconnection) retire(l *link) {
 	<-l.closed
 	l.calls.Wait()
 	r.unanswered = l.unanswered.Load()
-	if r.stall = min(2*r.stall, maxStallTime); l.answered.Load() || l.sent.Load() == 0 {
+	r.stall = min(2*r.stall, maxStallTime)
+	if l.answered.Load() || l.sent.Load() == 0 {
 		r.stall = stallTime
 	}
 }

@@ -230,7 +230,8 @@ func (l *Log) FlushInBackground(done <-chan struct{}, flush func() error) {
 		if _, empty := l.end(); !empty {
 			err = flush()
 		}
-		if l.setFlushErr(err); err != nil {
+		l.setFlushErr(err)
+		if err != nil {
 			notify(l.dirty)
 			select {
 			case <-time.After(maxPause):

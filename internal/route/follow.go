@@ -100,7 +100,8 @@ func (rt *Router) followClients(ctx context.Context, wg *sync.WaitGroup) {
 
 // observe applies the rule to one sample. The caller holds f.mu.
 func (f *following) observe(id atoll.MediumID, d controller.Demand) (to string) {
-	if f.media[id], to = f.media[id].Observe(d, f.delay); f.media[id] == (controller.Following{}) {
+	f.media[id], to = f.media[id].Observe(d, f.delay)
+	if f.media[id] == (controller.Following{}) {
 		delete(f.media, id)
 	}
 	return to
@@ -110,7 +111,8 @@ func (f *following) observe(id atoll.MediumID, d controller.Demand) (to string) 
 func (f *following) finish(id atoll.MediumID, departed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if delete(f.moving, id); departed {
+	delete(f.moving, id)
+	if departed {
 		f.media[id] = f.media[id].Departed(time.Now())
 	}
 }

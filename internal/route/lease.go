@@ -99,7 +99,8 @@ func (l *leases) watch() {
 		for _, p := range l.cat.State().Processes {
 			alive[serverOf(&p)] = true
 		}
-		if recheck = nil; l.expire(alive, LeaseGrace) {
+		recheck = nil
+		if l.expire(alive, LeaseGrace) {
 			recheck = time.After(LeaseGrace / 10)
 		}
 		select {

@@ -152,7 +152,8 @@ func (rt *Router) openAtPrimary(ctx context.Context, rec catalog.Medium, r Reque
 			return nil, remote, nil
 		}
 		if !placed && !rt.volumes.Has(rec.ID) {
-			if placed = true; rt.openAtLeastLoaded(ctx, rec.ID) {
+			placed = true
+			if rt.openAtLeastLoaded(ctx, rec.ID) {
 				continue
 			}
 		}

@@ -54,7 +54,8 @@ type linkScore struct {
 
 func (s *linkScore) add(ok bool) {
 	const failure, threshold, limit = 3, 6, 8
-	if s.failing = !ok; ok {
+	s.failing = !ok
+	if ok {
 		s.points = max(s.points-1, 0)
 	} else {
 		s.points = min(s.points+failure, limit)

@@ -175,7 +175,8 @@ func isOneDirectory(element string, parts []string) bool {
 func lineOf(lines []string, key string) int {
 	for i, l := range lines {
 		rest, ok := strings.CutPrefix(strings.TrimLeft(l, " \t[\"'"), key)
-		if rest = strings.TrimLeft(rest, " \t\"'"); ok && rest != "" && strings.ContainsRune("=].", rune(rest[0])) {
+		rest = strings.TrimLeft(rest, " \t\"'")
+		if ok && rest != "" && strings.ContainsRune("=].", rune(rest[0])) {
 			return i + 1
 		}
 	}

@@ -168,7 +168,8 @@ func (b *Backend) checkBucketLevel(request any) error {
 }
 
 func (r rights) createAccessKey(_ context.Context, q *atollv1.CreateAccessKeyRequest) error {
-	if q.User = cmp.Or(q.User, r.user); q.User != r.user || importsKey(q) {
+	q.User = cmp.Or(q.User, r.user)
+	if q.User != r.user || importsKey(q) {
 		return onlyAdmins()
 	}
 	return nil

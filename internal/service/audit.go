@@ -98,7 +98,8 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 		return []catalog.Event{{Kind: "call", Text: c.What, Object: c.Object}}
 	}
 	e := b.mediumEvent(ctx, spec, text)
-	if e.Related = related; related != "" { // The name is added last, because it may look like a placeholder.
+	e.Related = related
+	if related != "" { // The name is added last, because it may look like a placeholder.
 		e.Text += " " + related
 	}
 	return []catalog.Event{e}

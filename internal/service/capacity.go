@@ -51,7 +51,8 @@ func (b *Backend) sumVersionBytes(ctx context.Context) (sum int64, stale bool) {
 	now, err := b.cat.VersionBytes(ctx)
 	last.Lock()
 	defer last.Unlock()
-	if last.known = err == nil; !last.known {
+	last.known = err == nil
+	if !last.known {
 		b.log.Debug("space of versions not known", "err", err)
 		last.until = time.Now().Add(5 * versionBytesWait)
 	} else {

@@ -30,7 +30,8 @@ func changeClasses(c catalog.Classes, class, cold *string, after *durationpb.Dur
 		c.Class = className(*class)
 	}
 	if cold != nil {
-		if c.ColdClass = className(*cold); c.ColdClass == "" {
+		c.ColdClass = className(*cold)
+		if c.ColdClass == "" {
 			c.ColdAfter = 0
 		}
 	}
@@ -130,7 +131,8 @@ func (b *Backend) classSpaces(st *catalog.State) (out []*atollv1.ClassSpace) {
 }
 
 func addClasses(v *atollv1.Volume, c catalog.Classes) {
-	if v.DiskClass, v.ColdClass = c.Class, c.ColdClass; c.ColdAfter > 0 {
+	v.DiskClass, v.ColdClass = c.Class, c.ColdClass
+	if c.ColdAfter > 0 {
 		v.ColdAfter = durationpb.New(c.ColdAfter)
 	}
 }

@@ -54,23 +54,27 @@ func (b *Backend) override(o *catalog.Overrides, name, value string) (err error)
 			o.ReplicaTimeout, err = settings.ParseReplicaTimeout(value)
 		}
 	case "repair-after":
-		if o.RepairAfter = 0; value == "" {
+		o.RepairAfter = 0
+		if value == "" {
 			return nil
 		}
 		if o.RepairAfter, err = atoll.ParseDuration(value); err == nil && o.RepairAfter < time.Second {
 			err = fmt.Errorf("want at least 1s: %w", atoll.ErrInvalid)
 		}
 	case "repair-rate":
-		if o.RepairRate = nil; value == "" {
+		o.RepairRate = nil
+		if value == "" {
 			return nil
 		}
 		o.RepairRate = new(int64)
 		*o.RepairRate, err = atoll.ParseRate(value)
 	case "log-level":
-		if o.LogLevel = nil; value == "" {
+		o.LogLevel = nil
+		if value == "" {
 			return nil
 		}
-		if o.LogLevel = new(slog.Level); o.LogLevel.UnmarshalText([]byte(value)) != nil {
+		o.LogLevel = new(slog.Level)
+		if o.LogLevel.UnmarshalText([]byte(value)) != nil {
 			err = fmt.Errorf("want debug, info, warn or error: %w", atoll.ErrInvalid)
 		}
 	default:

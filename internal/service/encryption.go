@@ -47,7 +47,8 @@ func (b *Backend) describeEncryption(st *catalog.State) *atollv1.Encryption {
 				key = max(key, p.Keys[0])
 			}
 		}
-		if state = api.EncryptionPending; key == "" {
+		state = api.EncryptionPending
+		if key == "" {
 			return &atollv1.Encryption{State: api.EncryptionOff}
 		}
 	}

@@ -40,7 +40,8 @@ func (b *Backend) StartMaintenance(ctx context.Context, r *atollv1.StartMaintena
 			return api.WithHint(fmt.Errorf("the cluster cannot spare host %s: %s: %w", r.Host, strings.Join(a.Obstacles, "; "), atoll.ErrBusy),
 				`wait until "atoll status" is healthy and no other host is in maintenance, or accept the outage with --force`)
 		}
-		if out.Warnings = append(a.Obstacles, a.Warnings...); !r.DryRun {
+		out.Warnings = append(a.Obstacles, a.Warnings...)
+		if !r.DryRun {
 			m[r.Host] = until
 		}
 		return nil
@@ -91,7 +92,8 @@ func (b *Backend) HandOverMedia(ctx context.Context, _ *atollv1.HandOverMediaReq
 func (b *Backend) EndMaintenance(ctx context.Context, r *atollv1.EndMaintenanceRequest) (*atollv1.EndMaintenanceResponse, error) {
 	out := &atollv1.EndMaintenanceResponse{}
 	err := b.cat.ChangeMaintenance(ctx, func(m catalog.Maintenance) error {
-		if out.Ended = m.Has(r.Host); !out.Ended {
+		out.Ended = m.Has(r.Host)
+		if !out.Ended {
 			return checkHost(b.cat.State(), r.Host)
 		}
 		delete(m, r.Host)

@@ -152,7 +152,8 @@ func (w *nameWalk) repeats(name []byte) bool {
 
 // pass moves the cursor behind a name.
 func (w *nameWalk) pass(name []byte) {
-	if name = clip(name, maxShownKey); !bytes.Equal(name, w.at.name) {
+	name = clip(name, maxShownKey)
+	if !bytes.Equal(name, w.at.name) {
 		w.at.name, w.at.number = append(w.at.name[:0], name...), 0
 	}
 	w.at.number++

@@ -45,7 +45,8 @@ func (b *Backend) useState(ctx context.Context, rec catalog.Medium, spec medium.
 		var failed error // This is fn's error, whose ErrNotExist need not be about this version.
 		_, err := mediaset.AtMirrorVersion(ctx, b.volumes, o.Medium().Info(), func(number uint64) (none struct{}, err error) {
 			spec := medium.VersionSpec{Number: number}
-			if failed = fn(o, spec); failed != nil {
+			failed = fn(o, spec)
+			if failed != nil {
 				_, err = mediaset.Resolve(o, spec)
 			}
 			return none, err
@@ -78,7 +79,8 @@ func (rights) createVersion(_ context.Context, q *atollv1.CreateVersionRequest) 
 
 // addMirror fills in a medium's mirror and the version that its readers get.
 func (b *Backend) addMirror(v *atollv1.Volume, rec catalog.Medium) {
-	if v.Mirror = settings.Mirror.Of(rec); v.Mirror != "" {
+	v.Mirror = settings.Mirror.Of(rec)
+	if v.Mirror != "" {
 		m := b.cat.State().Mirrors[v.Mirror]
 		v.MirrorVersion = m.VersionOf(m.Current(), rec.ID)
 	}

@@ -28,7 +28,8 @@ func (b *Backend) redundancy(text string, replicas int) (catalog.Policy, error) 
 	}
 	origin := catalog.OriginChosen
 	if p.Replicas == 0 {
-		if p.Replicas = b.defaultReplicas(); b.opts.Replicas == 0 {
+		p.Replicas = b.defaultReplicas()
+		if b.opts.Replicas == 0 {
 			origin = catalog.OriginFewNodes
 		}
 	}

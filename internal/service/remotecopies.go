@@ -96,7 +96,8 @@ func (b *Backend) CopyToRemote(ctx context.Context, q *atollv1.CopyToRemoteReque
 	st, current := b.cat.State(), map[int]bool{}
 	for i, text := range q.Media {
 		rec, version, err := b.findVersionNumber(ctx, text)
-		if current[i] = version == 0; err == nil && current[i] && mediaset.Mirrored(rec) {
+		current[i] = version == 0
+		if err == nil && current[i] && mediaset.Mirrored(rec) {
 			version, err = offsite.FollowerVersion(st, rec)
 		}
 		if err != nil {
@@ -300,7 +301,8 @@ func (b *Backend) VerifyRemote(ctx context.Context, q *atollv1.VerifyRemoteReque
 	}
 	var jobs []catalog.RemoteJob // There is one job for each medium that has had the name.
 	for _, c := range copies {
-		if job.Source = c.Medium; c.Medium != "" && !slices.ContainsFunc(jobs, func(j catalog.RemoteJob) bool { return j.Source == c.Medium }) {
+		job.Source = c.Medium
+		if c.Medium != "" && !slices.ContainsFunc(jobs, func(j catalog.RemoteJob) bool { return j.Source == c.Medium }) {
 			jobs = append(jobs, job)
 		}
 	}

@@ -41,7 +41,8 @@ func (b *Backend) SetRemoteScrub(ctx context.Context, q *atollv1.SetRemoteScrubR
 	r, err = b.cat.UpdateRemote(ctx, q.Name, func(r *catalog.Remote) {
 		s := &r.Scrub
 		s.Interval, s.Percent, _ = r.ScrubSchedule()
-		if s.Off = q.Off; q.Interval != nil {
+		s.Off = q.Off
+		if q.Interval != nil {
 			s.Interval = q.Interval.AsDuration()
 		}
 		if q.Percent != nil {

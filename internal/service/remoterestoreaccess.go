@@ -88,7 +88,8 @@ func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, ag
 		default:
 			err = keys.Add(ctx, k, u)
 		}
-		if r.leaveOut(err); err == nil {
+		r.leaveOut(err)
+		if err == nil {
 			r.out.Cluster.AccessKeys++
 		}
 	}

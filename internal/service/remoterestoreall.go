@@ -38,7 +38,8 @@ func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, q *a
 	r := &clusterRestore{b: b, remote: q.Remote, out: out, users: map[string]bool{}, media: map[string]bool{}}
 	out.Cluster = &atollv1.RestoredCluster{}
 	c, note, err := store.ChooseCluster(ctx, b.cat.State().Cluster.ID.String(), plan.Clusters)
-	if r.leaveOut(err); note != "" {
+	r.leaveOut(err)
+	if note != "" {
 		r.note("%s", note)
 	}
 	if c == nil {
@@ -56,7 +57,8 @@ func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, q *a
 		r.note("%s", note)
 	}
 	for _, d := range c.Directories {
-		if r.leaveOut(r.restoreDirectory(ctx, d)); ctx.Err() != nil {
+		r.leaveOut(r.restoreDirectory(ctx, d))
+		if ctx.Err() != nil {
 			return
 		}
 	}
@@ -100,7 +102,8 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case rec.UsersFrom == c.ID:
-			if r.users[u.Name] = true; missing {
+			r.users[u.Name] = true
+			if missing {
 				r.note("passed over: user %.80q: the users were restored before", u.Name)
 			}
 		case inUse && !named && (u.Admin && missing || changesRoot):
@@ -167,7 +170,8 @@ func (r *clusterRestore) restoreSettings(ctx context.Context, c *offsite.Cluster
 			r.note("passed over: setting %.40q, which was %.40q: this cluster has media of its own", name, value)
 		default:
 			_, err := r.b.SetConfig(ctx, &atollv1.SetConfigRequest{Name: name, Value: value})
-			if r.leaveOut(err); err == nil {
+			r.leaveOut(err)
+			if err == nil {
 				r.out.Cluster.Settings = append(r.out.Cluster.Settings, name+"="+value)
 			}
 		}
@@ -210,7 +214,8 @@ func (r *clusterRestore) restoreRule(ctx context.Context, saved offsite.SavedRul
 	}
 	rule := catalog.RemoteRule{Name: saved.Name, Remote: r.remote, Paths: saved.Paths, Keep: saved.Keep, RuleOptions: saved.RuleOptions, Paused: true}
 	if saved.Store != "" {
-		if rule.Remote = storeAt(r.b.cat.State(), saved.Store); rule.Remote == "" {
+		rule.Remote = storeAt(r.b.cat.State(), saved.Store)
+		if rule.Remote == "" {
 			r.note("passed over: rule %.80q: add a remote for %.200q, and repeat the restore", saved.Name, saved.Store)
 			return nil
 		}

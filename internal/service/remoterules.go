@@ -214,7 +214,8 @@ func countUnprotected(out *atollv1.UnprotectedMedia, st *catalog.State, rec cata
 	if out == nil || st.Protects(rec) {
 		return
 	}
-	if out.Count++; len(out.Names) < maxNames {
+	out.Count++
+	if len(out.Names) < maxNames {
 		out.Names = append(out.Names, rec.Name)
 	}
 }

@@ -65,7 +65,8 @@ func (h jobHandle) abort(ctx context.Context) (*atollv1.Task, error) {
 		if err != nil {
 			return nil, err
 		}
-		if j = now; !j.Active() {
+		j = now
+		if !j.Active() {
 			break
 		}
 		select {

@@ -28,7 +28,8 @@ func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error
 		if rising, err = b.countMedia(ctx, out); err != nil {
 			return err
 		}
-		if voters = b.knownVoters(ctx); b.monitor.Health().Grade != controller.Healthy {
+		voters = b.knownVoters(ctx)
+		if b.monitor.Health().Grade != controller.Healthy {
 			media, err = b.countAffected(ctx)
 		}
 		return err

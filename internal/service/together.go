@@ -43,7 +43,8 @@ func snapshotAvailable(media []catalog.Medium, take func(...catalog.Medium) ([]*
 	for i, rec := range media {
 		probing.Go(func() error {
 			made, err := take(rec)
-			if errs[i] = err; err == nil {
+			errs[i] = err
+			if err == nil {
 				versions[i] = made[0]
 			}
 			return nil

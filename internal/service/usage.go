@@ -47,7 +47,8 @@ func (b *Backend) addHead(v *atollv1.Volume, h catalog.Head) {
 	case h.Summary != nil:
 		addSummary(v, *h.Summary)
 	case h.Epoch == 0: // The medium was never opened.
-		if addSummary(v, catalog.Summary{}); v.Parent != "" {
+		addSummary(v, catalog.Summary{})
+		if v.Parent != "" {
 			v.MappedBytes = nil // A clone starts with its parent's data.
 		}
 	}
@@ -143,7 +144,8 @@ func (b *Backend) countMedium(ctx context.Context, name string) (*atollv1.Volume
 		return nil, err
 	}
 	v := b.describeAt(localState{}, rec)
-	if b.addHead(v, h); v.MappedBytes == nil && v.ServedBy == "" && b.mayOpenToCount() {
+	b.addHead(v, h)
+	if v.MappedBytes == nil && v.ServedBy == "" && b.mayOpenToCount() {
 		err = b.volumes.Borrow(ctx, rec, countWait, func(_ context.Context, o *mediaset.Handle) error {
 			addSummary(v, o.Summary())
 			return nil

@@ -170,7 +170,8 @@ func setProp(m *catalog.Medium, key, value string) {
 	if props == nil {
 		props = map[string]string{}
 	}
-	if props[key] = value; value == "" {
+	props[key] = value
+	if value == "" {
 		delete(props, key)
 	}
 	m.Props = props

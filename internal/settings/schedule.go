@@ -71,7 +71,8 @@ func ParseSchedule(text string) ([]Rule, error) {
 		if err != nil || n < 1 || n > maxKeep {
 			return bad(part, fmt.Sprintf("wants a number from 1 to %d", maxKeep))
 		}
-		if r.Keep = n; seen[r.Name] {
+		r.Keep = n
+		if seen[r.Name] {
 			return bad(part, "appears twice")
 		}
 		seen[r.Name] = true

@@ -111,7 +111,8 @@ func (c *writerCore) asksAhead() bool {
 // segmentSize returns the size of a segment on nodes of which the fullest has space s,
 // and whether it is small enough to lie in a reserve. maxSize is the size of the policy.
 func segmentSize(d demand, maxSize atoll.BlockNo, s NodeSpace) (size atoll.BlockNo, small bool) {
-	if size = d.wanted; size > maxSize/2 {
+	size = d.wanted
+	if size > maxSize/2 {
 		size = maxSize
 	}
 	batch := atoll.BlockNo(d.entry + 1)

@@ -98,7 +98,8 @@ func Value(text string) string {
 	for _, quotes := range [][2]string{{`"`, `"`}, {"'", "'"}, {"“", "”"}, {"‘", "’"}} {
 		rest, opened := strings.CutPrefix(trimmed, quotes[0])
 		inside, after, closed := strings.Cut(rest, quotes[1])
-		if after = strings.TrimSpace(after); opened && closed && (after == "" || after[0] == '#' || after[0] == ';') {
+		after = strings.TrimSpace(after)
+		if opened && closed && (after == "" || after[0] == '#' || after[0] == ';') {
 			return inside
 		}
 	}

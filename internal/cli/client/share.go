@@ -12,7 +12,8 @@ func (a *App) OneConnection(fn func() error) error {
 	shared := &sharedClient{}
 	a.shared = shared
 	defer func() {
-		if a.shared = nil; shared.client != nil {
+		a.shared = nil
+		if shared.client != nil {
 			shared.client.Close()
 		}
 	}()

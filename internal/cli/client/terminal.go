@@ -50,11 +50,13 @@ func runeWidth(r rune) int {
 
 // Clip makes text printable and shortens it to at most the given number of columns.
 func Clip(text string, columns int) string {
-	if text = Printable(text); Width(text) <= columns {
+	text = Printable(text)
+	if Width(text) <= columns {
 		return text
 	}
 	for i, r := range text {
-		if columns -= runeWidth(r); columns < 1 {
+		columns -= runeWidth(r)
+		if columns < 1 {
 			return text[:i] + "…"
 		}
 	}

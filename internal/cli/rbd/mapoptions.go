@@ -73,7 +73,8 @@ func (r *rbdCall) mapOptions(unmap bool) (o mapOptions, err error) {
 		case word == "force" && unmap:
 			o.force = true
 		case among(name, "osd_request_timeout io-timeout timeout") && invalid == nil:
-			if o.timeout = time.Duration(seconds) * time.Second; seconds == 0 || o.timeout > cli.MaxIOTimeout { // In rbd, 0 means no timeout.
+			o.timeout = time.Duration(seconds) * time.Second
+			if seconds == 0 || o.timeout > cli.MaxIOTimeout { // In rbd, 0 means no timeout.
 				o.timeout = cli.MaxIOTimeout
 			}
 		case word == "", among(name, tuningOptions), settingName(name) != "":

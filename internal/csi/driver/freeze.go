@@ -74,7 +74,8 @@ func (c *Cluster) ServeFreezes(ctx context.Context, volumeID, nodeID string, log
 			_ = retry.Sleep(ctx, time.Second)
 			continue
 		}
-		if failing = false; wanted == request.Id {
+		failing = false
+		if wanted == request.Id {
 			continue
 		}
 		thaw()

@@ -119,7 +119,8 @@ func geometry(head []byte) (blocks, blockBytes uint64) {
 	}
 	const blocksLow, logBlockSize, incompatible, blocksHigh, has64Bits = 0x4, 0x18, 0x60, 0x150, 0x80
 	field := func(offset int) uint64 { return uint64(binary.LittleEndian.Uint32(head[1024+offset:])) }
-	if blocks = field(blocksLow); field(incompatible)&has64Bits != 0 {
+	blocks = field(blocksLow)
+	if field(incompatible)&has64Bits != 0 {
 		blocks |= field(blocksHigh) << 32
 	}
 	return blocks, 1024 << field(logBlockSize)

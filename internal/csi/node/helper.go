@@ -31,7 +31,8 @@ const (
 
 // command returns the helper process for a job.
 func (s *Service) command(job Job) *exec.Cmd {
-	if job.HostPID = s.o.HostPID; job.HostPID != 0 {
+	job.HostPID = s.o.HostPID
+	if job.HostPID != 0 {
 		conf, _ := os.ReadFile("/etc/resolv.conf") // Without this file, the helper uses the host's.
 		job.NameServers = nameServers(string(conf))
 	}

@@ -95,7 +95,8 @@ func (s *Service) flushAndUnmount(ctx context.Context, v *volume) error {
 		case mounted:
 			lost = errors.Join(syncFileSystem(v.Staging), host.SyncPath(v.Device))
 		}
-		if s.stopFreezes(v.ID); !mounted {
+		s.stopFreezes(v.ID)
+		if !mounted {
 			return nil
 		}
 		v.thaw() // a frozen file system would keep its device

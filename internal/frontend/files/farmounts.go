@@ -137,7 +137,8 @@ func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
 	}
 	stop := context.AfterFunc(f.ctx, func() { _ = conn.Close() })
 	err := readLine(conn, &q)
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return err
 	}
 	visit, root, err := f.receive(ctx, q)

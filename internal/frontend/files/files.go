@@ -187,7 +187,8 @@ func (d *fileGateway) VisitFiles(ctx context.Context, name string, write bool) (
 // VisitSource implements webfiles.Backend.
 func (d *fileGateway) VisitSource(ctx context.Context, name string, write bool) (webfiles.Stay, files.Do, error) {
 	q := request(ctx, name, auth.Read)
-	if q.Placement = route.PreferHere; write {
+	q.Placement = route.PreferHere
+	if write {
 		q.Action = auth.Write
 	}
 	local, primary, err := d.router.Open(ctx, q)

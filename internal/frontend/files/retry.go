@@ -100,7 +100,8 @@ func forward(w http.ResponseWriter, r *http.Request, primary *route.Remote) (_ a
 // discards the answer and returns an error.
 func serveUnlessReplaced(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc, replaced func() bool) error {
 	before, filter := w.Header().Clone(), &failureFilter{ResponseWriter: w, replaced: replaced}
-	if serve(filter, r); !filter.discarding {
+	serve(filter, r)
+	if !filter.discarding {
 		return nil
 	}
 	clear(w.Header())
@@ -127,7 +128,8 @@ func (f *failureFilter) WriteHeader(status int) {
 
 // Write implements http.ResponseWriter.
 func (f *failureFilter) Write(p []byte) (int, error) {
-	if f.begun = true; f.discarding {
+	f.begun = true
+	if f.discarding {
 		return len(p), nil
 	}
 	return f.ResponseWriter.Write(p)

@@ -106,7 +106,8 @@ func (f *Mounts) admitUser(r *http.Request) (leave func(), err error) {
 	return func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if f.users[user]--; f.users[user] == 0 {
+		f.users[user]--
+		if f.users[user] == 0 {
 			delete(f.users, user)
 		}
 	}, nil

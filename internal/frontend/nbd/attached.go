@@ -66,7 +66,8 @@ func (s *Frontend) forwardAttached(ctx context.Context, primary *route.Remote, c
 	if err != nil {
 		return nil, nbd.Info{}, err
 	}
-	if info.Epochs, _ = remote.Attached(); info.Epochs.Primary == 0 {
+	info.Epochs, _ = remote.Attached()
+	if info.Epochs.Primary == 0 {
 		remote.close()
 		dev, err := s.followers.open(ctx, primary.Rec, info.Name)
 		return dev, info, err

@@ -760,7 +760,8 @@ func (f *remoteDevice) Status(ctx context.Context, name string, off, n int64, fn
 			return err
 		}
 		f.mu.Lock()
-		if c = cmp.Or(f.mu.contextConns[name], d.Client); c != d.Client {
+		c = cmp.Or(f.mu.contextConns[name], d.Client)
+		if c != d.Client {
 			_ = d.Client.Close() // Another call has connected first.
 		}
 		f.mu.contextConns[name] = c

@@ -129,7 +129,8 @@ func retryTransient(ctx context.Context, try func() error) error {
 // stateOf asks a gateway to settle, directly or through the primary. It returns ErrBusy if the new
 // client must wait. heard is the time of the gateway's last reply.
 func (fs *followers) stateOf(ctx context.Context, g catalog.VolumeGateway, heard *time.Time) (state gatewayState, err error) {
-	if state = fs.askToSettle(ctx, g); state == gatewaySilent && fs.serverOf(g) != nil {
+	state = fs.askToSettle(ctx, g)
+	if state == gatewaySilent && fs.serverOf(g) != nil {
 		err = fs.atFencingPrimary(ctx, g, state, func(_ *route.Local, remote *route.Remote) error {
 			self := fs.s.env.Session().ID()
 			primary := self

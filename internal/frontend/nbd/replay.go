@@ -95,7 +95,8 @@ func (f *FailoverDevice) connectHere(ctx context.Context, at *Target, o *mediase
 	ended := make(chan struct{})
 	session := &nbd.Session{Attachment: *f.nextAttachment(false), Ended: ended, Hangup: sync.OnceFunc(func() { close(ended) })}
 	epochs, err := export.Of(o).Connect(ctx, session)
-	if at.since = epochs.Since; err != nil || epochs.Role != nbd.SoleWriter {
+	at.since = epochs.Since
+	if err != nil || epochs.Role != nbd.SoleWriter {
 		session.Hangup()
 		return err
 	}
@@ -184,7 +185,8 @@ func (f *FailoverDevice) apply(ctx context.Context, c replay.Change, fua bool, c
 		admitted := c // The copy limits the heap allocation to this path.
 		err := f.log.Admit(ctx, &admitted)
 		if err == nil {
-			if pending, remote = &admitted, at.primary != nil; remote {
+			pending, remote = &admitted, at.primary != nil
+			if remote {
 				f.remoteChanges.Add(1)
 			}
 		}

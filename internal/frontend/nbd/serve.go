@@ -109,7 +109,8 @@ func (s *Frontend) guardNBD(ctx context.Context, o *nbd.Options) error {
 	if s.policy.TLS && !s.policy.Login && (s.cfg.TLSCert == "" || own.ClientCAs == nil) {
 		return fmt.Errorf("nbd is reachable from other machines: nbd-auth = open then requires --nbd-tls-cert, --nbd-tls-key and --nbd-tls-ca: %w", atoll.ErrDenied)
 	}
-	if s.policy.TLS = s.policy.TLS || s.cfg.TLSCert != ""; s.policy.TLS {
+	s.policy.TLS = s.policy.TLS || s.cfg.TLSCert != ""
+	if s.policy.TLS {
 		o.TLSMode, o.TLS = nbd.TLSRequired, own
 	}
 	if !s.policy.Login {

@@ -117,7 +117,8 @@ func (t *topology) campaign(ctx context.Context, election string) atoll.UUID {
 	})
 	_, err := cat.Campaign(ctx, session, election)
 	cancel()
-	if watch.Wait(); err == nil {
+	watch.Wait()
+	if err == nil {
 		return session.ID()
 	}
 	return cat.State().Leaders[election]

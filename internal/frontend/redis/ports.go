@@ -75,7 +75,8 @@ type servedPort struct {
 // open serves the names, and returns their ports. Those that fail get 0, and the error is one of theirs.
 // The caller has found the names in the catalog, so their reservations cannot be replaced any more.
 func (p *portSet) open(ctx context.Context, user string, names []string) (ports []int, err error) {
-	if ports = p.lookUp(names); !slices.Contains(ports, 0) && p.stillReserved(ctx, names, ports) {
+	ports = p.lookUp(names)
+	if !slices.Contains(ports, 0) && p.stillReserved(ctx, names, ports) {
 		return ports, nil
 	}
 	ports = make([]int, len(names))

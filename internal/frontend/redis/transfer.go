@@ -186,7 +186,8 @@ func exportFile(ctx context.Context, local *route.Local, q dbtransfer.Request, c
 	o := resp.ExportOptions{Number: res.Database, ForValkey: q.Valkey}
 	if q.AllowHoles {
 		o.Lost = func(what string) {
-			if res.Losses++; res.Losses <= dbtransfer.MaxLost {
+			res.Losses++
+			if res.Losses <= dbtransfer.MaxLost {
 				res.Lost = append(res.Lost, what)
 			}
 		}

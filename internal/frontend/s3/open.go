@@ -142,7 +142,8 @@ func (b backend) delete(ctx context.Context, who auth.Principal, bucket gateway.
 	}
 	visit.Leave(true)
 	_, err = b.env.Control.DeleteVolume(api.WithCaller(ctx, who.Caller()), &atollv1.DeleteVolumeRequest{Name: bucket.Name, Id: bucket.ID.String()})
-	if b.records.forget(bucket.Name); err != nil {
+	b.records.forget(bucket.Name)
+	if err != nil {
 		return err
 	}
 	return retry.Sleep(ctx, atoll.S3CacheTime)

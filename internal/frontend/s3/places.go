@@ -109,7 +109,8 @@ func (all *places) enter(b gateway.Bucket, open func() (*place, error)) (*place,
 // leave ends a visit.
 func (all *places) leave(p *place, stale bool) {
 	all.mu.Lock()
-	if all.visits[p.id]--; all.visits[p.id] == 0 {
+	all.visits[p.id]--
+	if all.visits[p.id] == 0 {
 		delete(all.visits, p.id)
 	}
 	if stale && all.listed[p.id] == p {
@@ -191,7 +192,8 @@ func (all *places) releaseUntil(ctx context.Context) {
 				tick = time.After(atoll.S3CacheTime)
 			}
 		case <-tick:
-			if tick = nil; all.release(time.Now()) {
+			tick = nil
+			if all.release(time.Now()) {
 				tick = time.After(atoll.S3CacheTime)
 			}
 		}

@@ -235,7 +235,8 @@ func inherit(dir string, dev endpoint, locks int, state io.ReaderAt, journal int
 		closeAll([]int{journal})
 	}
 	if err == nil && (s.Ticket == nil || s.Ticket.Checkpoint != nil) {
-		if s.Ticket, s.Until = j.replayable(), time.Now().Add(fs.MaxPause); s.Ticket == nil {
+		s.Ticket, s.Until = j.replayable(), time.Now().Add(fs.MaxPause)
+		if s.Ticket == nil {
 			err = errors.Join(ErrNotResumable, jerr)
 		}
 	}

@@ -195,7 +195,8 @@ func (j *journal) close(keep bool) {
 
 // free gives the whole pages between two offsets back to the system.
 func (j *journal) free(from, to uint64) {
-	if from, to = (from+freeUnit-1)/freeUnit*freeUnit, to/freeUnit*freeUnit; from < to {
+	from, to = (from+freeUnit-1)/freeUnit*freeUnit, to/freeUnit*freeUnit
+	if from < to {
 		_ = unix.Madvise(j.mem[from:to], unix.MADV_REMOVE) // After an error, the memory merely stays in use.
 	}
 }
@@ -373,7 +374,8 @@ func (j *journal) answered(r openRequest, answer []byte) {
 		}
 	}
 	if r.lock != nil && (errno == 0 || asUnlock(r.lock, errno)) {
-		if r.entry = j.reserve(len(r.lock)); r.entry == nil {
+		r.entry = j.reserve(len(r.lock))
+		if r.entry == nil {
 			j.miss()
 			return
 		}
@@ -427,7 +429,8 @@ func (j *journal) forget(p []byte) {
 			return
 		}
 		h := j.hold(slot)
-		if h.count.Store(h.count.Load() - min(n, h.count.Load())); h.count.Load() == 0 {
+		h.count.Store(h.count.Load() - min(n, h.count.Load()))
+		if h.count.Load() == 0 {
 			delete(j.slots, node)
 			j.freeSlots = append(j.freeSlots, slot)
 		}

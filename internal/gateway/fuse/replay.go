@@ -56,7 +56,8 @@ func (j *journal) plan() (list []*entry, exact bool) {
 		case kind == kindChanging:
 			changed[node] = max(changed[node], e.answeredAt)
 		case kind == kindSyncing && answered && replyError(e.answer[:]) == 0 && node < hallID:
-			if namesSynced, synced[node] = at, at; node == gofuse.FUSE_ROOT_ID {
+			namesSynced, synced[node] = at, at
+			if node == gofuse.FUSE_ROOT_ID {
 				allSynced = at
 			}
 		}
@@ -174,7 +175,8 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 		s.client.MaxLocks > 0 && hasExtensions(p) {
 		return nil, fmt.Errorf("request of %d bytes in a journal: %w", len(p), atoll.ErrInvalid)
 	}
-	if s.entries++; s.entries > fs.MaxJournal {
+	s.entries++
+	if s.entries > fs.MaxJournal {
 		return nil, fmt.Errorf("journal of more than %d requests: %w", fs.MaxJournal, atoll.ErrInvalid)
 	}
 	kind := kindOf(op, p)
@@ -400,7 +402,8 @@ func (c *remote) recover(p []byte) (err error) {
 	case err != nil:
 		return err
 	case m.Kind == kindHolds:
-		if maps.Copy(c.holds, m.Holds); len(c.holds) > maxHolds || c.guard != nil && len(c.holds) > maxUserHolds {
+		maps.Copy(c.holds, m.Holds)
+		if len(c.holds) > maxHolds || c.guard != nil && len(c.holds) > maxUserHolds {
 			return fmt.Errorf("its kernel has cached too many files: %w", ErrNotResumable)
 		}
 		return nil
@@ -410,7 +413,8 @@ func (c *remote) recover(p []byte) (err error) {
 	c.beginning.Lock()
 	defer c.beginning.Unlock()
 	locked, err := s.finish(c.holds)
-	if c.holds = nil; err != nil {
+	c.holds = nil
+	if err != nil {
 		return err
 	}
 	if err := c.send(controlMessage{Kind: kindResumed, Locked: locked}.reply(), nil); err != nil {

@@ -168,7 +168,8 @@ func (c *remote) dispatch(p []byte) error {
 	if usuallyQuick(p) {
 		c.requests.Add(1)
 		ran, err := c.watchdog.run(func() { c.responder.handle(p) })
-		if c.requests.Done(); ran {
+		c.requests.Done()
+		if ran {
 			answered()
 			return err
 		}

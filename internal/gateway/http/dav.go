@@ -172,7 +172,8 @@ func (q *request) checkReplace(from, to place, same bool) error {
 	for _, pair := range [][2]place{{from, to}, {to, from}} {
 		if outer, inner := pair[0], pair[1]; same && !overlap && outer.got && outer.attr.IsDir() {
 			err := q.outside(outer.attr.Ino, inner.dir)
-			if overlap = errors.Is(err, atoll.ErrInvalid); err != nil && !overlap {
+			overlap = errors.Is(err, atoll.ErrInvalid)
+			if err != nil && !overlap {
 				return err
 			}
 		}
@@ -226,7 +227,8 @@ func (q *request) linkedFile(p place) place {
 // refresh repeats the lookup of p, which must not be the root.
 func (q *request) refresh(p *place) (err error) {
 	p.attr, err = q.c.Lookup(p.dir, p.name)
-	if p.got = err == nil; err == fs.ErrNotExist {
+	p.got = err == nil
+	if err == fs.ErrNotExist {
 		return nil
 	}
 	return err

@@ -138,7 +138,8 @@ func (m *multistatus) WriteHeader(code int) {
 
 func (m *multistatus) Write(p []byte) (int, error) {
 	if m.begun && m.tree.err == nil {
-		if m.tree.err = nethttp.NewResponseController(m.q.w).SetWriteDeadline(time.Now().Add(idle)); m.tree.err == nil {
+		m.tree.err = nethttp.NewResponseController(m.q.w).SetWriteDeadline(time.Now().Add(idle))
+		if m.tree.err == nil {
 			m.tree.err = m.q.sendBuffer(p)
 		}
 	}

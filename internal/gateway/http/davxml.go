@@ -85,7 +85,8 @@ func parseXML(text []byte) (*element, error) {
 		inner := open[len(open)-1]
 		switch t := token.(type) {
 		case xml.StartElement:
-			if nodes += 1 + len(t.Attr); nodes > maxXMLNodes || len(open) > maxXMLDepth {
+			nodes += 1 + len(t.Attr)
+			if nodes > maxXMLNodes || len(open) > maxXMLDepth {
 				return nil, fmt.Errorf("the XML has more than %d elements and attributes, or more than %d levels: %w", maxXMLNodes, maxXMLDepth, atoll.ErrTooLarge)
 			}
 			if err := checkNames(t); err != nil {

@@ -43,13 +43,16 @@ func parseIf(header string) (lists []conditionList, err error) {
 				end, text = "]", &next.etag
 			}
 			var closed bool
-			if *text, rest, closed = strings.Cut(rest[1:], end); !closed || *text == "" {
+			*text, rest, closed = strings.Cut(rest[1:], end)
+			if !closed || *text == "" {
 				return nil, bad
 			}
-			if count++; count > maxConditions {
+			count++
+			if count > maxConditions {
 				return nil, fmt.Errorf("the header If has more than %d conditions: %w", maxConditions, atoll.ErrTooLarge)
 			}
-			if not = false; inList {
+			not = false
+			if inList {
 				lists[len(lists)-1].conditions = append(lists[len(lists)-1].conditions, next)
 			} else {
 				resource, pending = next.token, true

@@ -73,7 +73,8 @@ func (q *request) guardsOf(locks lockSet, path string, removed bool) (all []guar
 		exists := false
 		if !removed {
 			p, err := q.find(path, false)
-			if exists = p.got; err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			exists = p.got
+			if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 				return nil, err
 			}
 		}
@@ -133,7 +134,8 @@ func (q *request) checkIf(lists []conditionList, target *request, locks lockSet,
 		in, path, known := q, q.path, true
 		var relevant []*lock
 		if list.resource != "" {
-			if path, known = source.pathOf(list.resource); !known {
+			path, known = source.pathOf(list.resource)
+			if !known {
 				in = target
 				path, known = changed.pathOf(list.resource)
 			}
@@ -208,7 +210,8 @@ func (q *request) lock() error {
 		if err == nil {
 			_, err = q.c.Make(p.dir, p.name, m)
 		}
-		if p.got = err == fs.ErrExist; p.got { // A mount has just created the file.
+		p.got = err == fs.ErrExist
+		if p.got { // A mount has just created the file.
 			return nil
 		}
 		return err
@@ -261,7 +264,8 @@ func (q *request) refreshLock() error {
 		if !q.holds(l, lists) {
 			continue
 		}
-		if l = q.locks.extend(l.token, time.Now().Add(lockTime(q.r.Header.Get("Timeout")))); l != nil {
+		l = q.locks.extend(l.token, time.Now().Add(lockTime(q.r.Header.Get("Timeout"))))
+		if l != nil {
 			return q.answerLock(nethttp.StatusOK, l)
 		}
 	}

@@ -85,7 +85,8 @@ func (q *request) inspectSource(from place, visit func(*fs.Attr)) (t moveTicket,
 	if err == nil {
 		sum, entries := sha256.New(), 0
 		err = q.visitTree(child{attr: from.attr}, func(ch child) error {
-			if entries++; entries > maxMoveEntries {
+			entries++
+			if entries > maxMoveEntries {
 				return fmt.Errorf("a move to another file system takes at most %d entries: %w", maxMoveEntries, atoll.ErrTooLarge)
 			}
 			visit(&ch.attr)

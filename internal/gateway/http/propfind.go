@@ -84,7 +84,8 @@ func (q *request) memberNames(dir uint64) (names []os.FileInfo, err error) {
 		more = false
 		limit := len(names) + batch
 		err := q.c.ReadDir(dir, cookie, func(e *fs.Entry) bool {
-			if cookie = e.Cookie; e.Name != "." && e.Name != ".." {
+			cookie = e.Cookie
+			if e.Name != "." && e.Name != ".." {
 				names, used = append(names, memberName{name: e.Name}), used+memberBytes+int64(len(e.Name))
 			}
 			more = len(names) == limit

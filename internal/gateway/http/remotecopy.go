@@ -49,7 +49,8 @@ func (q *request) openSource() (release func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	if q.primary = primary; primary != nil {
+	q.primary = primary
+	if primary != nil {
 		return q.requestTree()
 	}
 	q.f, q.id, q.c, q.remote = stay.FS, stay.ID, stay.FS.Attach(fs.ClientOptions{Hold: true}), nil

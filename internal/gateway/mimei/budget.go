@@ -80,7 +80,8 @@ func (c *charge) grow(ctx context.Context, n int64) error {
 	if c == nil {
 		return nil
 	}
-	if c.total += n; c.total <= max(c.claim.Held(), unchargedBytes) {
+	c.total += n
+	if c.total <= max(c.claim.Held(), unchargedBytes) {
 		return nil
 	}
 	if c.share.Waiting() == 0 && c.claim.Try(c.total) {
@@ -122,7 +123,8 @@ type shortage int64
 func (shortage) Error() string { return "no memory for the reply" }
 
 func (r *reply) add(n int) error {
-	if r.size += int64(n) + 16; r.size > maxReply {
+	r.size += int64(n) + 16
+	if r.size > maxReply {
 		return fail(mimei.ErrTooLarge, "more than %d MiB in one answer; read it in pieces", maxReply>>20)
 	}
 	return r.fits(r.size)
@@ -197,10 +199,12 @@ func (r *chargedReader) identify(p []byte) {
 	if r.s == nil {
 		return
 	}
-	if r.head = append(r.head, p[:min(len(p), headBytes-len(r.head))]...); len(r.head) < headBytes {
+	r.head = append(r.head, p[:min(len(p), headBytes-len(r.head))]...)
+	if len(r.head) < headBytes {
 		return
 	}
-	if r.known = isLocal(r.ctx) || r.s.showsSession(r.head); !r.known {
+	r.known = isLocal(r.ctx) || r.s.showsSession(r.head)
+	if !r.known {
 		chargeOf(r.ctx).move(r.s.anonymous)
 	}
 	r.s, r.head = nil, nil
@@ -214,7 +218,8 @@ func (s *Service) showsSession(head []byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, b := range head {
-		if run++; !('0' <= b && b <= '9' || 'a' <= b && b <= 'f') {
+		run++
+		if !('0' <= b && b <= '9' || 'a' <= b && b <= 'f') {
 			run = 0
 		}
 		if run < idLen {

@@ -49,7 +49,8 @@ func (t tree) listAfter(ino uint64, after string, count int, r *reply) ([]*mimei
 		if count > 0 && len(out)/2 > count {
 			trim()
 		}
-		if refused = r.fits(size); len(out) > maxEntries {
+		refused = r.fits(size)
+		if len(out) > maxEntries {
 			refused = fail(mimei.ErrTooLarge, "the directory has more than %d entries; FSReadDir reads it in pieces", maxEntries)
 		}
 		return refused == nil

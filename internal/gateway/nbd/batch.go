@@ -103,7 +103,8 @@ func (c *conn) startOverdue() {
 	q := &c.writes
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.timed = false; len(q.requests) > 0 && c.needsWorker() {
+	q.timed = false
+	if len(q.requests) > 0 && c.needsWorker() {
 		c.wg.Go(c.runBatches) // The group is not empty while writes are queued.
 	}
 }
@@ -114,11 +115,13 @@ func (q *writeQueue) take(last []*request) []*request {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(last) > 0 {
-		if q.running -= len(last); q.starting {
+		q.running -= len(last)
+		if q.starting {
 			return nil
 		}
 	}
-	if q.starting = q.due(); !q.starting {
+	q.starting = q.due()
+	if !q.starting {
 		return nil
 	}
 	q.awaitBurst(pause)

@@ -24,7 +24,8 @@ type cohort struct {
 func (cs *clients) hungBytes(now time.Time) (n int64, fresh bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if fresh = now.Sub(cs.mu.looked) >= time.Second; fresh {
+	fresh = now.Sub(cs.mu.looked) >= time.Second
+	if fresh {
 		last := cs.young.Swap(&cohort{})
 		last.ended, cs.mu.looked = now, now
 		cs.mu.cohorts = slices.DeleteFunc(append(cs.mu.cohorts, last), func(c *cohort) bool {

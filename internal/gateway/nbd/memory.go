@@ -67,7 +67,8 @@ func (cs *clients) leave(dev Device) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if q := cs.mu.quotas[dev]; q != nil {
-		if q.conns--; q.conns == 0 {
+		q.conns--
+		if q.conns == 0 {
 			delete(cs.mu.quotas, dev)
 		}
 	}
@@ -165,7 +166,8 @@ func (c *conn) reserve(r *request) error {
 	g.cohort = c.clients.young.Load()
 	g.cohort.held.Add(n)
 	g.users.Store(1)
-	if r.grant = g; g.left > 0 {
+	r.grant = g
+	if g.left > 0 {
 		c.chunk = g
 	}
 	return nil
@@ -206,7 +208,8 @@ func (c *conn) watchWait(ctx context.Context) {
 	defer tick.Stop()
 	for gone, evicted := time.Duration(0), time.Now(); ; {
 		if c.raw.left() {
-			if gone += hurryGrace; gone >= c.s.o.Grace || len(c.hurried) > 0 {
+			gone += hurryGrace
+			if gone >= c.s.o.Grace || len(c.hurried) > 0 {
 				return
 			}
 		}

@@ -22,7 +22,8 @@ type bulkLoader struct {
 // add reports whether it has stored an item, which is storable and ends at an offset.
 func (l *bulkLoader) add(it *rdb.Item, offset int64) (done bool, err error) {
 	if it.Kind == rdb.Key {
-		if l.kind = kindOf(it.Type); it.TimedFields || !l.bulk.Takes(l.kind) {
+		l.kind = kindOf(it.Type)
+		if it.TimedFields || !l.bulk.Takes(l.kind) {
 			l.kind = db.None
 			return false, l.bulk.Reserve(it.Name, offset)
 		}

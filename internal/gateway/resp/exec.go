@@ -178,7 +178,8 @@ func (c *conn) openParts(p plan, again func()) bool {
 		x.o = s.known(c.user, x.name)
 		lookedUp := slices.Contains(m.opened, x.name)
 		if x.o == nil || x.o.DB == s.empty && (x.writes || !lookedUp) || x.o.VersionOf != 0 && !lookedUp {
-			if m.opened, m.opens = append(m.opened, x.name), m.opens+1; m.opens > maxOpens {
+			m.opened, m.opens = append(m.opened, x.name), m.opens+1
+			if m.opens > maxOpens {
 				c.refuseMulti(atoll.ErrUnavailable)
 			} else {
 				c.await(x.name, x.writes, again, func(err error) { c.refuseSplit(err, again) })
@@ -216,7 +217,8 @@ func (c *conn) tryLockAll(p plan) (busy *db.DB) {
 	l, first := c.l, true
 	take := func(d *db.DB) *db.Tx {
 		if first {
-			if first = false; l.tryTurn(d) == nil {
+			first = false
+			if l.tryTurn(d) == nil {
 				return nil
 			}
 		}
@@ -224,7 +226,8 @@ func (c *conn) tryLockAll(p plan) (busy *db.DB) {
 	}
 	for i := range p {
 		if x := &p[i]; x.used {
-			if x.tx, x.o.used = take(x.o.DB), l.now; x.tx == nil {
+			x.tx, x.o.used = take(x.o.DB), l.now
+			if x.tx == nil {
 				return x.o.DB
 			}
 		}
@@ -241,7 +244,8 @@ func (c *conn) tryLockAll(p plan) (busy *db.DB) {
 func (c *conn) tryLockAnother(d *db.DB) *db.Tx {
 	tx := c.l.held(d)
 	if tx == nil {
-		if tx = d.TryEnter(); tx == nil {
+		tx = d.TryEnter()
+		if tx == nil {
 			return nil
 		}
 		if d.Err() != nil {
@@ -301,7 +305,8 @@ func (c *conn) runMulti(p plan, changed *part) {
 		if t != nil && changed != nil {
 			t.beforeCommands(changed.tx, changed.o.DB)
 		}
-		if done = c.runUnit(p, changed, list); t != nil && changed != nil {
+		done = c.runUnit(p, changed, list)
+		if t != nil && changed != nil {
 			t.afterCommands(changed.o.DB)
 		}
 	}
@@ -317,7 +322,8 @@ func (c *conn) runMulti(p plan, changed *part) {
 		for _, q := range last {
 			c.execute(q.cmd, nil, q.a)
 		}
-		if c.endMulti(); len(m.postponed) > 0 && !c.away {
+		c.endMulti()
+		if len(m.postponed) > 0 && !c.away {
 			c.awaitLinks(c.user)
 		}
 	}

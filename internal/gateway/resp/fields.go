@@ -229,7 +229,8 @@ func (c *conn) hgetex(tx *db.Tx, a [][]byte) {
 		if at, ok = c.fieldTime(tx, a, 3, form); !ok {
 			return
 		}
-		if rest = a[4:]; len(rest) == 1 {
+		rest = a[4:]
+		if len(rest) == 1 {
 			rest = append(rest[:1:1], nil) // fieldList will reject this count.
 		}
 	}
@@ -240,7 +241,8 @@ func (c *conn) hgetex(tx *db.Tx, a [][]byte) {
 	c.array(len(fields))
 	for _, field := range fields {
 		v, _ := tx.HGet(a[1], field)
-		if c.value(v); persist || at != 0 {
+		c.value(v)
+		if persist || at != 0 {
 			_, _ = tx.HExpire(a[1], field, at)
 		}
 	}
@@ -283,7 +285,8 @@ func (c *conn) hsetexArgs(tx *db.Tx, a [][]byte) (o hsetexArgs) {
 			return o
 		case form != noTime:
 			i++
-			if o.at, _ = c.fieldTime(tx, a, i, form); o.at == 0 {
+			o.at, _ = c.fieldTime(tx, a, i, form)
+			if o.at == 0 {
 				return o
 			}
 		case !is(word, "fnx") && !is(word, "fxx"):

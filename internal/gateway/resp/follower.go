@@ -207,7 +207,8 @@ func (f *follower) connect(ctx context.Context) (err error) {
 	var r *rdb.Reader
 	switch parts := strings.Split(reply, " "); {
 	case parts[0] == "CONTINUE" && f.im != nil:
-		if r = f.im.reader(ctx, link.in); len(parts) > 1 {
+		r = f.im.reader(ctx, link.in)
+		if len(parts) > 1 {
 			f.replicationID = parts[1]
 		}
 	case parts[0] == "FULLRESYNC" && len(parts) == 3:
@@ -225,7 +226,8 @@ func (f *follower) connect(ctx context.Context) (err error) {
 	default:
 		err = fmt.Errorf("it answers PSYNC with %.100q: %w", reply, errLink)
 	}
-	if release(); err != nil {
+	release()
+	if err != nil {
 		return err
 	}
 	return f.stream(link, r)
@@ -286,7 +288,8 @@ func (f *follower) stream(link *outbound, r *rdb.Reader) error {
 			err = im.command(&f.log, a, f.position)
 		}
 		if err == nil {
-			if f.position = base + r.Offset(); !f.log.inMulti {
+			f.position = base + r.Offset()
+			if !f.log.inMulti {
 				err = im.replay.mark(f.position)
 			}
 		}

@@ -208,7 +208,8 @@ func (im *importer) snapshot(ctx context.Context, r *rdb.Reader) error {
 		case rdb.Library:
 			return cmp.Or(im.replay.send([][]byte{[]byte("FUNCTION"), []byte("LOAD"), it.Value}, 0), rdb.Cause(im.replay.drain()))
 		case rdb.ModuleData:
-			if im.done.ModuleRecords++; !im.o.Lossy {
+			im.done.ModuleRecords++
+			if !im.o.Lossy {
 				return fmt.Errorf("the module %s has data outside of keys, such as settings or indexes: %w", it.Name, ErrLossy)
 			}
 			return nil

@@ -66,7 +66,8 @@ func (p *invalidations) add(key string) {
 	if _, known := p.keys[key]; known || p.all {
 		return
 	}
-	if p.bytes += len(key) + pendingKeyBytes; p.bytes > maxPendingBytes {
+	p.bytes += len(key) + pendingKeyBytes
+	if p.bytes > maxPendingBytes {
 		p.all, p.keys = true, nil
 		return
 	}
@@ -157,7 +158,8 @@ func (t *tracker) detach() {
 	t.forgetAll()
 	delete(on.trackers, t)
 	delete(on.broadcasts, t)
-	if t.on = nil; len(on.trackers) == 0 {
+	t.on = nil
+	if len(on.trackers) == 0 {
 		close(on.quit)
 		delete(t.c.l.tracking.dbs, on.db)
 	}
@@ -203,7 +205,8 @@ func (t *tracker) remember(c *conn, cmd *command, tx *db.Tx, a [][]byte) {
 		key, size := string(name), len(name)+trackedKeyBytes
 		t.keys[key], t.on.readers[key] = struct{}{}, append(t.on.readers[key], t)
 		t.peak, t.on.peak = max(t.peak, len(t.keys)), max(t.on.peak, len(t.on.readers))
-		if t.bytes, all.bytes = t.bytes+size, all.bytes+size; all.bytes > maxTrackedBytes {
+		t.bytes, all.bytes = t.bytes+size, all.bytes+size
+		if all.bytes > maxTrackedBytes {
 			all.evict()
 		}
 	}
@@ -216,7 +219,8 @@ func (all *tracking) evict() {
 		largest := slices.MaxFunc(slices.Collect(maps.Keys(all.trackers)), func(a, b *tracker) int { return a.bytes - b.bytes })
 		for key := range largest.keys {
 			largest.forget(key)
-			if largest.invalidate(key); all.bytes <= maxTrackedBytes-evictBytes {
+			largest.invalidate(key)
+			if all.bytes <= maxTrackedBytes-evictBytes {
 				break
 			}
 		}
@@ -225,7 +229,8 @@ func (all *tracking) evict() {
 
 func (t *tracker) forget(key string) {
 	readers := t.on.readers
-	if readers[key] = slices.DeleteFunc(readers[key], func(o *tracker) bool { return o == t }); len(readers[key]) == 0 {
+	readers[key] = slices.DeleteFunc(readers[key], func(o *tracker) bool { return o == t })
+	if len(readers[key]) == 0 {
 		delete(readers, key)
 	}
 	t.dropKey(key)
@@ -323,7 +328,8 @@ func shrunk[V any](m map[string]V, peak *int) map[string]V {
 func (l *loop) pushInvalidations() {
 	for d, on := range l.tracking.dbs {
 		on.takeChanges(nil)
-		if on.readers = shrunk(on.readers, &on.peak); d.Err() != nil {
+		on.readers = shrunk(on.readers, &on.peak)
+		if d.Err() != nil {
 			on.lose()
 		}
 	}
@@ -358,7 +364,8 @@ func (t *tracker) push() {
 		p.merge(t.ahead)
 		t.ahead = invalidations{}
 	}
-	if t.pending = (invalidations{}); t.ahead.empty() {
+	t.pending = (invalidations{})
+	if t.ahead.empty() {
 		delete(c.l.tracking.due, t)
 	}
 	if to.closed || p.empty() {
@@ -369,7 +376,8 @@ func (t *tracker) push() {
 	}
 	t.broken = gone
 	sent := t.send(to, p)
-	if c.l.sources = [2]*db.DB{}; sent && early {
+	c.l.sources = [2]*db.DB{}
+	if sent && early {
 		to.flush()
 	}
 }

@@ -114,7 +114,8 @@ func (set *linkSet) notify() {
 func (set *linkSet) count(t topic, delta int) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
-	if set.counts[t] += delta; set.counts[t] == 0 {
+	set.counts[t] += delta
+	if set.counts[t] == 0 {
 		delete(set.counts, t)
 	}
 	for _, l := range set.links {

@@ -53,7 +53,8 @@ func newLoader(ctx context.Context, d *db.DB) *loader {
 	}
 	l.worker.Go(func() {
 		for b := range l.full {
-			if l.err = l.store(ctx, b); l.err != nil {
+			l.err = l.store(ctx, b)
+			if l.err != nil {
 				close(l.failed)
 				return
 			}
@@ -84,7 +85,8 @@ func (l *loader) add(it *rdb.Item, offset int64) error {
 			kept.Fields[i] = b.keep(p)
 		}
 	}
-	if b.add(kept, offset); b.bytes < batchBytes && len(b.items) < batchItems {
+	b.add(kept, offset)
+	if b.bytes < batchBytes && len(b.items) < batchItems {
 		return nil
 	}
 	return l.pass()
@@ -153,7 +155,8 @@ func (l *loader) storeItem(tx *db.Tx, it *rdb.Item) error {
 	switch it.Kind {
 	case rdb.Key:
 		b.begin(it.Name, kindOf(it.Type))
-		if l.expiry = it.Time; tx.Exists(db.None, b.key) {
+		l.expiry = it.Time
+		if tx.Exists(db.None, b.key) {
 			return errKeyTwice
 		}
 	case rdb.EndKey:

@@ -257,7 +257,8 @@ func (m *machine) command(s *lua.State) lua.Value {
 		r.countRecords(s)
 	}
 	if c.cut {
-		if c.out = nil; cmd.flags&write != 0 { // A command such as LPOP would lose its elements.
+		c.out = nil
+		if cmd.flags&write != 0 { // A command such as LPOP would lose its elements.
 			s.Abort(lua.ErrMemory)
 		}
 		return luaError(s, "ERR the reply is too large")

@@ -166,7 +166,8 @@ func (c *conn) runJob(body, then func()) {
 		return
 	}
 	co := l.jobs.idle
-	if l.jobs.idle = nil; co == nil {
+	l.jobs.idle = nil
+	if co == nil {
 		co = newCoroutine()
 	}
 	co.body = body
@@ -210,7 +211,8 @@ func (j *job) runSlice(length time.Duration) (ended bool) {
 	if j.coroutine.body != nil {
 		return false
 	}
-	if j.coroutine.out = nil; js.idle == nil {
+	j.coroutine.out = nil
+	if js.idle == nil {
 		js.idle = j.coroutine
 	} else {
 		j.coroutine.stop()
@@ -280,7 +282,8 @@ func (l *loop) resumeJob() {
 	defer j.c.survive()
 	begun, stats := time.Now(), j.c.running
 	paused = !j.runSlice(laterSlice)
-	if stats.time += time.Since(begun); paused {
+	stats.time += time.Since(begun)
+	if paused {
 		j.setAside()
 		return
 	}

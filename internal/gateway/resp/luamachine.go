@@ -170,7 +170,8 @@ func (m *machine) measured(used, allowed int) error {
 		largest, total := &m.run, used
 		for _, j := range m.server.l.jobs.paused {
 			if other := j.script; other.stop == nil {
-				if total += other.memory; other.memory > largest.memory {
+				total += other.memory
+				if other.memory > largest.memory {
 					largest = other
 				}
 			}

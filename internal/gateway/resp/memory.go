@@ -99,7 +99,8 @@ func (c *conn) runsInOverrun(name []byte) bool {
 // that may wait without a deadline.
 func (c *conn) releaseBeforeBlocking() {
 	p := &c.parser
-	if p.args = nil; cap(p.rest) > keptRequestBytes {
+	p.args = nil
+	if cap(p.rest) > keptRequestBytes {
 		p.rest = slices.Clone(p.rest)
 	}
 	c.adjustClaim(false)
@@ -109,7 +110,8 @@ func (c *conn) releaseBeforeBlocking() {
 // then goes on; or refused is called first.
 func (c *conn) reserve(n int64, refused func(error)) bool {
 	m := &c.mem
-	if m.idle = 0; m.claim.Try(n) {
+	m.idle = 0
+	if m.claim.Try(n) {
 		return true
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -126,7 +128,8 @@ func (c *conn) reserve(n int64, refused func(error)) bool {
 
 func (c *conn) waited(err error, refused func(error)) {
 	m := &c.mem
-	if m.stop, m.granted, m.idle = nil, err == nil, 0; c.closed {
+	m.stop, m.granted, m.idle = nil, err == nil, 0
+	if c.closed {
 		m.claim.Release()
 		return
 	}
@@ -152,7 +155,8 @@ func (c *conn) refuseInput(err error) {
 func (c *conn) claimReply(name []byte, from int) bool {
 	m := &c.mem
 	out, refusal := len(c.out)+uncountedBytes, m.refusal
-	if m.refusal = nil; m.stop != nil || c.closed {
+	m.refusal = nil
+	if m.stop != nil || c.closed {
 		return true
 	}
 	n := c.need(0, out)
@@ -189,7 +193,8 @@ func (c *conn) repeatable(name []byte) bool {
 func (c *conn) adjustClaim(moved bool) {
 	m, p := &c.mem, &c.parser
 	if len(c.out) == 0 {
-		if m.paused, m.overruns = false, 0; m.discard {
+		m.paused, m.overruns = false, 0
+		if m.discard {
 			c.shutdownTransport()
 		}
 	}
@@ -197,7 +202,8 @@ func (c *conn) adjustClaim(moved bool) {
 		return
 	}
 	held, n := m.claim.Held(), c.need(0, len(c.out))
-	if m.out = max(len(c.out), uncountedBytes); held == 0 && n == 0 {
+	m.out = max(len(c.out), uncountedBytes)
+	if held == 0 && n == 0 {
 		return
 	}
 	if moved || held == 0 {
@@ -241,7 +247,8 @@ func (l *loop) evictStalled(share *budget.Share) {
 		if m.share != share || m.stop != nil || m.claim.Held() == 0 || c.away || c.in || l.now.Sub(m.looked) < time.Second/2 {
 			continue
 		}
-		if m.idle, m.looked = m.idle+1, l.now; m.idle > maxStallSeconds {
+		m.idle, m.looked = m.idle+1, l.now
+		if m.idle > maxStallSeconds {
 			l.s.log.Warn("client disconnected: it was stalled while others waited for its memory", "peer", c.peer)
 			c.close()
 		} else if !overrun || len(c.out) <= uncountedBytes {

@@ -76,7 +76,8 @@ func (c *conn) migration(a [][]byte) (m *migration, keys [][]byte) {
 	if !ok {
 		return nil, nil
 	}
-	if m.timeout = time.Duration(min(ms, maxMigrateWait.Milliseconds())) * time.Millisecond; ms <= 0 {
+	m.timeout = time.Duration(min(ms, maxMigrateWait.Milliseconds())) * time.Millisecond
+	if ms <= 0 {
 		m.timeout = time.Second
 	}
 	return m, keys
@@ -94,7 +95,8 @@ func (c *conn) migrateKeys(tx *db.Tx, a [][]byte) {
 			continue
 		}
 		p, err := payloadOf(tx, d.Split(), key)
-		if total += len(p); err == nil && total > maxBulk {
+		total += len(p)
+		if err == nil && total > maxBulk {
 			err = fmt.Errorf("MIGRATE takes up to %s at once: %w", atoll.FormatSize(maxBulk), atoll.ErrTooLarge)
 		}
 		if err != nil {
@@ -173,7 +175,8 @@ func (m *migration) restore(o *outbound, keys []migratedKey) (refused, err error
 		if errors.Is(err, errLink) {
 			return refused, err
 		}
-		if keys[i].arrived = err == nil; refused == nil {
+		keys[i].arrived = err == nil
+		if refused == nil {
 			refused = err
 		}
 	}

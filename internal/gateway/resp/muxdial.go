@@ -99,7 +99,8 @@ func (s *Server) linkTo(primary *Elsewhere, g guest) *muxDial {
 	p.dials[primary.Server] = d
 	s.wg.Go(func() {
 		d.link, d.err = s.offerLink(primary, g)
-		if close(d.done); d.link != nil {
+		close(d.done)
+		if d.link != nil {
 			defer context.AfterFunc(s.serving, d.link.Close)()
 			s.log.Debug("link to a primary ended", "err", d.link.Run())
 		}
@@ -123,7 +124,8 @@ func (s *Server) offerLink(primary *Elsewhere, g guest) (*mux.Link, error) {
 	if string(answer) == muxAccepted {
 		return mux.New(nc, mux.Options{Notify: s.l.dispatch}), nil
 	}
-	if _ = nc.Close(); err != nil {
+	_ = nc.Close()
+	if err != nil {
 		return nil, fmt.Errorf("offer a link to the primary: %w", err)
 	}
 	return nil, nil
@@ -151,7 +153,8 @@ func (p *muxPool) reap() {
 		if used, _ := d.state(); used {
 			continue
 		}
-		if delete(p.dials, server); d.link != nil {
+		delete(p.dials, server)
+		if d.link != nil {
 			d.link.Retire()
 			if used, _ := d.state(); !used { // A session may have begun just before Retire.
 				d.link.Shutdown(muxTimeout)

@@ -134,7 +134,8 @@ func (o *outbound) line() (string, error) {
 		if err == bufio.ErrBufferFull {
 			err = fmt.Errorf("it is no Redis server: %w", errLink)
 		}
-		if line = bytes.TrimRight(line, "\r\n"); err != nil || len(line) > 0 {
+		line = bytes.TrimRight(line, "\r\n")
+		if err != nil || len(line) > 0 {
 			return string(line), err
 		}
 	}

@@ -38,14 +38,16 @@ func (s *Server) startPeek(user, name string) *opening {
 		ctx, cancel := context.WithTimeout(s.running, syncLimit)
 		defer cancel()
 		o.glimpse, o.err = s.o.Peek(ctx, user, name)
-		if o.db = o.glimpse.DB; o.glimpse != (PeekResult{}) || errors.As(o.err, new(*Elsewhere)) {
+		o.db = o.glimpse.DB
+		if o.glimpse != (PeekResult{}) || errors.As(o.err, new(*Elsewhere)) {
 			return
 		}
 		d, err := opened{Database: Database{DB: s.empty, Writer: true}, used: time.Now()}, error(nil)
 		if !errors.Is(o.err, atoll.ErrNotExist) || !Numbered(name) {
 			d, err = s.open(user, name, false)
 		}
-		if o.db, o.err, d.fresh = d.DB, err, false; err == nil {
+		o.db, o.err, d.fresh = d.DB, err, false
+		if err == nil {
 			s.hand(user, name, d)
 		}
 	})

@@ -27,7 +27,8 @@ func (c *conn) prefetch(data []byte) int {
 		if err != nil {
 			break
 		}
-		if data = data[n:]; len(a) > 1 && len(a[1]) <= maxScoutKey {
+		data = data[n:]
+		if len(a) > 1 && len(a[1]) <= maxScoutKey {
 			keys = append(keys, a[1])
 		}
 	}

@@ -180,7 +180,8 @@ func unpackRedis(split bool, noExpiry error, p []byte) (kind db.Kind, size int64
 			}
 			names[string(it.Name)] = true
 		}
-		if items, size = items+1, size+itemBytes(it); size-int64(items)*recordBytes > limit || items > max(restoreElements, len(p)) {
+		items, size = items+1, size+itemBytes(it)
+		if size-int64(items)*recordBytes > limit || items > max(restoreElements, len(p)) {
 			return fmt.Errorf("the value is out of proportion to its payload: %w", atoll.ErrTooLarge)
 		}
 		return storable(it, split)

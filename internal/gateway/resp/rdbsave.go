@@ -79,7 +79,8 @@ func saveSomeKeys(w *rdb.Writer, d *db.DB, s *db.Snapshot, number int64, each ke
 		if s.Shared(kind, name) {
 			return fmt.Errorf("key %.200q has values of several types, and Redis allows one: %w", name, atoll.ErrUnsupported)
 		}
-		if keys++; keys == 1 {
+		keys++
+		if keys == 1 {
 			w.Database(number)
 		}
 		expiry, _ := tx.Expires(kind, name)

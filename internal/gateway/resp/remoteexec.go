@@ -80,7 +80,8 @@ func (c *conn) execRemote() {
 	f.skip, f.multi, f.watched = len(f.starts), m, f.watching
 	f.add([][]byte{[]byte("EXEC")})
 	f.watching, f.unsafe, f.mixed = false, len(f.starts), slices.ContainsFunc(m.list, queued.runsAtGateway)
-	if f.mute = c.silent; !f.mixed {
+	f.mute = c.silent
+	if !f.mixed {
 		c.showExec()
 	}
 }
@@ -110,7 +111,8 @@ func (c *conn) finishMixed(m *multi, reply []byte) {
 	if c.dbName != name {
 		c.leaveFar()
 	}
-	if c.endMulti(); !c.away && slices.ContainsFunc(m.list, func(q queued) bool { return q.cmd.subscribes() }) {
+	c.endMulti()
+	if !c.away && slices.ContainsFunc(m.list, func(q queued) bool { return q.cmd.subscribes() }) {
 		c.awaitLinks(c.user)
 	}
 }

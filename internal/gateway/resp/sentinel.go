@@ -260,7 +260,8 @@ func (e *Elsewhere) Ports(ctx context.Context, user string, names []string) ([]P
 		if err != nil {
 			break
 		}
-		if ports = append(ports, Port{Number: int(number)}); i < len(elected) {
+		ports = append(ports, Port{Number: int(number)})
+		if i < len(elected) {
 			ports[i].Elected = elected[i]
 		}
 	}

@@ -39,7 +39,8 @@ func (s *Server) takeSetting(name string, setting sharedSetting) {
 	if !isShared(name) || setting.stamp <= s.shared[name].stamp {
 		return
 	}
-	if s.shared[name] = setting; name != scriptFlush {
+	s.shared[name] = setting
+	if name != scriptFlush {
 		s.config[name] = setting.value
 	}
 	switch name {

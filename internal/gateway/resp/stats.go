@@ -257,7 +257,8 @@ func (c *conn) countForwarded(f *far, from, to int, took time.Duration) {
 		}
 	}
 	for _, failure := range f.failures {
-		if t.countError(failure.code); f.ids[failure.at] != uncounted {
+		t.countError(failure.code)
+		if f.ids[failure.at] != uncounted {
 			t.commands[f.ids[failure.at]].failed++
 		}
 	}

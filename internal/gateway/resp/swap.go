@@ -47,7 +47,8 @@ func (c *conn) swapdb(_ *db.Tx, a [][]byte) {
 	default:
 		s := c.l.s
 		r := &swapRequest{user: c.user, low: strconv.FormatInt(low, 10), high: strconv.FormatInt(high, 10), relayed: c.relayed}
-		if r.wanted, c.endSwap = context.WithCancel(s.running); c.half {
+		r.wanted, c.endSwap = context.WithCancel(s.running)
+		if c.half {
 			c.cancelSwap()
 		}
 		c.leaveFor(func() func() {

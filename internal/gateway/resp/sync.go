@@ -140,7 +140,8 @@ func (s *Server) syncForClient(ctx context.Context, abort func(), user string, o
 		} else if err == nil {
 			err = s.section(ctx, abort, o, int64(n), to)
 		}
-		if end(); err != nil {
+		end()
+		if err != nil {
 			return fmt.Errorf("%s: %w", g.DB, err)
 		}
 	}

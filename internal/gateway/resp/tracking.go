@@ -60,7 +60,8 @@ func (c *conn) clientTracking(a [][]byte) {
 	case !ok:
 	case is(a[0], "off"):
 		wasOn := c.tracker != nil
-		if c.endTracking(); wasOn && c.far != nil && !c.far.watching && c.multi == nil {
+		c.endTracking()
+		if wasOn && c.far != nil && !c.far.watching && c.multi == nil {
 			c.leaveFar() // Otherwise the primary would go on tracking.
 		}
 		c.ok()
@@ -93,7 +94,8 @@ func (c *conn) trackingOptions(a [][]byte) (o trackingOptions, ok bool) {
 			return o, false
 		case is(a[i], "redirect") && more:
 			i++
-			if o.target = c.redirectTarget(a[i]); o.target == nil {
+			o.target = c.redirectTarget(a[i])
+			if o.target == nil {
 				return o, false
 			}
 		default:

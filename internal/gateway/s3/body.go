@@ -30,7 +30,8 @@ type body struct {
 }
 
 func (b *body) init(w http.ResponseWriter, r *http.Request) {
-	if b.w, b.r, b.complete = w, r, r.ContentLength == 0; !b.complete {
+	b.w, b.r, b.complete = w, r, r.ContentLength == 0
+	if !b.complete {
 		b.extendDeadline() // Package http reads the rest of a body that was refused.
 	}
 }
@@ -57,7 +58,8 @@ func (b *body) readAhead() error {
 	}
 	b.head = make([]byte, size)
 	n, err := fill(&tail{body: b}, b.head)
-	if b.head, b.complete = b.head[:n], err == io.EOF; b.complete {
+	b.head, b.complete = b.head[:n], err == io.EOF
+	if b.complete {
 		return nil
 	}
 	return err

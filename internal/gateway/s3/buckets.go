@@ -79,7 +79,8 @@ func (q *request) listBuckets() error {
 				})
 			}
 		})
-		if d.optional("Prefix", prefix); len(all) > limit && limit > 0 {
+		d.optional("Prefix", prefix)
+		if len(all) > limit && limit > 0 {
 			d.text("ContinuationToken", all[limit-1].Name)
 		}
 	})

@@ -50,7 +50,8 @@ func (c *chunkReader) Read(p []byte) (n int, err error) {
 		return 0, c.err
 	}
 	n, c.err = c.r.Read(p[:min(int64(len(p)), c.left)])
-	if c.left -= int64(n); c.signer != nil {
+	c.left -= int64(n)
+	if c.signer != nil {
 		c.sum.Write(p[:n])
 	}
 	if c.err == io.EOF {
@@ -110,7 +111,8 @@ func (c *chunkReader) verifyChunk() error {
 		return nil
 	}
 	text := signatureV4 + "-PAYLOAD\n" + s.context + s.previous + "\n" + emptySHA256 + "\n" + hex.EncodeToString(c.sum.Sum(nil))
-	if c.sum.Reset(); !s.verify(text, c.signature) {
+	c.sum.Reset()
+	if !s.verify(text, c.signature) {
 		return errSignature
 	}
 	return nil

@@ -158,7 +158,8 @@ func (q *request) findParts(upload object, stated []statedPart) (parts []object,
 			return parts, err
 		}
 		part, err := newObject(found)
-		if parts = append(parts, part); err != nil {
+		parts = append(parts, part)
+		if err != nil {
 			return parts, err
 		}
 		if part.etag != strings.Trim(s.ETag, `"`) || part.stamp != part.Stamp {

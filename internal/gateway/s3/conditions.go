@@ -17,7 +17,8 @@ func (q *request) condition() condition {
 // matches reports whether a list of ETags has this one.
 func matches(list, etag string) bool {
 	for item := range strings.SplitSeq(list, ",") {
-		if item = strings.Trim(strings.TrimPrefix(strings.TrimSpace(item), "W/"), `"`); item == "*" || item == etag {
+		item = strings.Trim(strings.TrimPrefix(strings.TrimSpace(item), "W/"), `"`)
+		if item == "*" || item == etag {
 			return true
 		}
 	}

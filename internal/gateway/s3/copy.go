@@ -95,7 +95,8 @@ func (q *request) openLocalSource(s store, key string, want *span) (source, erro
 // openRemoteSource reads from the source's primary, which checks the access key's permission again.
 func (q *request) openRemoteSource(primary http.RoundTripper, b Bucket, key string, want *span) (src source, err error) {
 	get := (&http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/" + b.address() + "/" + key}, Header: http.Header{}}).WithContext(q.ctx)
-	if get.Header.Set(headerKey, q.key.ID); want != nil {
+	get.Header.Set(headerKey, q.key.ID)
+	if want != nil {
 		get.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", want.off, want.off+want.size-1))
 	}
 	resp, err := primary.RoundTrip(get)

@@ -64,7 +64,8 @@ func (q *request) deleteObjects() error {
 		default:
 			err = q.removeKey(trimSlashes(o.Key), o.deleteCondition)
 		}
-		if failures[i] = err; transient(err) {
+		failures[i] = err
+		if transient(err) {
 			return err
 		}
 	}

@@ -19,7 +19,8 @@ type Clock struct{ now, recent, old time.Time }
 
 // Read takes a reading, whose monotonic part tells how old the others are.
 func (c *Clock) Read(now time.Time) {
-	if c.now = now; c.recent.IsZero() || now.Sub(c.recent) >= clockDoubt {
+	c.now = now
+	if c.recent.IsZero() || now.Sub(c.recent) >= clockDoubt {
 		c.old, c.recent = c.recent, now
 	}
 }

@@ -128,7 +128,8 @@ func (q *request) sendObject(o object) error {
 func (q *request) describeSpan(o object, s span, partial bool) (status int) {
 	q.describeObject(o, s.size == o.Size)
 	h := q.w.Header()
-	if h.Set("Content-Length", strconv.FormatInt(s.size, 10)); !partial {
+	h.Set("Content-Length", strconv.FormatInt(s.size, 10))
+	if !partial {
 		return http.StatusOK
 	}
 	h.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", s.off, s.off+s.size-1, o.Size))
@@ -153,7 +154,8 @@ func (q *request) describeObject(o object, whole bool) {
 		}
 	}
 	// Browsers send the console's cookie to every port of its host, so no page may run as this origin. They show no PDF in a sandbox.
-	if h.Set("X-Content-Type-Options", "nosniff"); h.Get("Content-Type") != "application/pdf" {
+	h.Set("X-Content-Type-Options", "nosniff")
+	if h.Get("Content-Type") != "application/pdf" {
 		h.Set("Content-Security-Policy", "sandbox")
 	}
 	h.Set("Etag", o.quotedETag())

@@ -171,7 +171,8 @@ func (q *request) putLifecycle() error {
 		if err := rule.check(); err != nil {
 			return err
 		}
-		if rule.ID = cmp.Or(rule.ID, rand.Text()); ids[rule.ID] {
+		rule.ID = cmp.Or(rule.ID, rand.Text())
+		if ids[rule.ID] {
 			return invalidArgument("Two rules have the ID %q.", rule.ID)
 		}
 		ids[rule.ID] = true

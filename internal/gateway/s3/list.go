@@ -75,7 +75,8 @@ func (s store) list(ctx context.Context, l listing) (p page, err error) {
 		if group != "" && group <= l.after {
 			return w.skip(group)
 		}
-		if p.truncated = len(p.objects)+len(p.prefixes) == l.limit; p.truncated {
+		p.truncated = len(p.objects)+len(p.prefixes) == l.limit
+		if p.truncated {
 			return errStop
 		}
 		if group != "" {
@@ -165,7 +166,8 @@ func (q *request) listObjects() error {
 			prefix = strings.NewReplacer("%", "%25", "+", "%2B").Replace(prefix)
 		}
 		d.text("Prefix", prefix)
-		if d.text("Marker", l.encode(l.after)); p.truncated {
+		d.text("Marker", l.encode(l.after))
+		if p.truncated {
 			d.key("NextMarker", l.encode(p.last))
 		}
 	}, func(d *document) { d.user("Owner", q.bucket.Owner) })
@@ -210,7 +212,8 @@ func (q *request) listVersions() error {
 	return q.replyPage("ListVersionsResult", "Version", l, func(d *document, p page) {
 		d.text("Prefix", l.encode(l.prefix))
 		d.text("KeyMarker", l.encode(l.after))
-		if d.text("VersionIdMarker", q.query.Get("version-id-marker")); p.truncated {
+		d.text("VersionIdMarker", q.query.Get("version-id-marker"))
+		if p.truncated {
 			d.key("NextKeyMarker", l.encode(p.last))
 			d.text("NextVersionIdMarker", nullVersion)
 		}

@@ -125,7 +125,8 @@ func (p *payload) consume(buf []byte, write func(piece []byte, off int64) error)
 				return err
 			}
 		}
-		if p.got += int64(n); err == io.EOF {
+		p.got += int64(n)
+		if err == io.EOF {
 			return p.verify()
 		}
 	}
@@ -162,7 +163,8 @@ func (p *payload) verify() error {
 	}
 	stated := []string{p.checksum.value}
 	if p.trailer != "" {
-		if stated = append(stated, p.chunks.trailers[p.trailer]); stated[1] == "" {
+		stated = append(stated, p.chunks.trailers[p.trailer])
+		if stated[1] == "" {
 			return refuse(400, "MalformedTrailerError", "The trailer %s is missing.", p.trailer)
 		}
 	}

@@ -34,7 +34,8 @@ func headersToStore(h http.Header) (list []pair, err error) {
 			size += len(name) - len(metaPrefix) + len(value)
 		case name == "Content-Encoding":
 			codings := slices.DeleteFunc(strings.Split(value, ","), func(c string) bool { return strings.TrimSpace(c) == "aws-chunked" })
-			if value = strings.TrimSpace(strings.Join(codings, ",")); value == "" {
+			value = strings.TrimSpace(strings.Join(codings, ","))
+			if value == "" {
 				continue
 			}
 		case value == "" || !slices.Contains(standard, name):
@@ -116,7 +117,8 @@ func (q *request) storeObject(l label, write func(ino uint64) (digests, error)) 
 	if l.digests, err = write(ino); err != nil {
 		return object{}, err
 	}
-	if q.committed = true; p.isDir {
+	q.committed = true
+	if p.isDir {
 		return q.store.putDir(p, l, q.condition())
 	}
 	return q.store.publish(q.ctx, ino, p, l, q.condition())

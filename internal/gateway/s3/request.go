@@ -115,7 +115,8 @@ func (q *request) parseAddress() {
 	} else {
 		q.bucketName = bucketOfHost(q.r.Host, q.Domains)
 	}
-	if q.virtualHost = q.bucketName != ""; q.virtualHost {
+	q.virtualHost = q.bucketName != ""
+	if q.virtualHost {
 		q.objectKey = path
 	} else {
 		q.bucketName, q.objectKey, _ = strings.Cut(path, "/")
@@ -148,7 +149,8 @@ func bucketOfHost(host string, domains []string) (bucket string) {
 		bucket = name
 	}
 	for _, domain := range domains {
-		if domain = strings.ToLower(domain); host == domain {
+		domain = strings.ToLower(domain)
+		if host == domain {
 			return ""
 		}
 		if name, ok := strings.CutSuffix(host, "."+domain); ok && (bucket == "" || len(name) < len(bucket)) {

@@ -258,7 +258,8 @@ func (q *request) authenticate() (err error) {
 	case payload == "":
 		payload = emptySHA256
 	}
-	if q.signer = newSigner(q.key.Secret, a.credential, a.time); !q.signer.verifyRequest(a, q.r, q.query, payload) {
+	q.signer = newSigner(q.key.Secret, a.credential, a.time)
+	if !q.signer.verifyRequest(a, q.r, q.query, payload) {
 		return errSignature
 	}
 	return nil

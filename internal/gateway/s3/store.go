@@ -285,7 +285,8 @@ func (s store) tryTemp(p path, c condition) (uint64, error) {
 		return 0, err
 	}
 	like, err := s.Attr(dir)
-	if like.Mode = 0o644; old != nil {
+	like.Mode = 0o644
+	if old != nil {
 		like = old.Attr
 	}
 	if err != nil {

@@ -110,7 +110,8 @@ func (q *request) setObjectTags(tags []pair, status int) error {
 			l.tags = tags
 			return l.encode(), err
 		})
-		if q.store.release(o.Ino); missing(err) { // The object was replaced or deleted meanwhile.
+		q.store.release(o.Ino)
+		if missing(err) { // The object was replaced or deleted meanwhile.
 			continue
 		}
 		if err == nil {

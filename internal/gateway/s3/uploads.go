@@ -65,7 +65,8 @@ func uploadChecksum(h http.Header) (c checksum, err error) {
 	if c.algorithm.polynomial() != 0 {
 		forms = append(forms, fullObject)
 	}
-	if c.form = h.Get(checksumPrefix + "Type"); c.form == "" && len(forms) > 0 {
+	c.form = h.Get(checksumPrefix + "Type")
+	if c.form == "" && len(forms) > 0 {
 		c.form = forms[0]
 	} else if c.form != "" && !slices.Contains(forms, c.form) {
 		return c, invalidRequest("The checksum type %.20q does not go with the algorithm %q.", c.form, c.algorithm)
@@ -261,7 +262,8 @@ func (q *request) listParts() error {
 	}
 	parts, count, last, truncated := &document{}, 0, after, false
 	err = q.store.eachEntry(upload.Ino, partName(after+1), func(name string, part object) error {
-		if truncated = count == limit; truncated {
+		truncated = count == limit
+		if truncated {
 			return errStop
 		}
 		last, _ = strconv.Atoi(name)
@@ -322,7 +324,8 @@ func (s store) firstUploads(l listing, afterID string) (list []listedUpload, err
 			u = listedUpload{key: group}
 		}
 		if u.key > l.after || u.key == l.after && afterID != "" && u.id > afterID {
-			if list = append(list, u); len(list) > 2*maxPage {
+			list = append(list, u)
+			if len(list) > 2*maxPage {
 				keepFirst()
 			}
 		}
@@ -347,7 +350,8 @@ func (q *request) listUploads() error {
 		d.text("Bucket", q.bucketName)
 		d.text("Prefix", l.encode(l.prefix))
 		d.text("KeyMarker", l.encode(l.after))
-		if d.text("UploadIdMarker", q.query.Get("upload-id-marker")); truncated {
+		d.text("UploadIdMarker", q.query.Get("upload-id-marker"))
+		if truncated {
 			d.key("NextKeyMarker", l.encode(list[len(list)-1].key))
 			d.text("NextUploadIdMarker", list[len(list)-1].id)
 		}

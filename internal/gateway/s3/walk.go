@@ -73,7 +73,8 @@ func (w *walker) directory(ino uint64, dirKey string) error {
 			return err
 		}
 		for _, e := range batch {
-			if position, wanted = w.position(dirKey); !wanted {
+			position, wanted = w.position(dirKey)
+			if !wanted {
 				return nil
 			}
 			switch name := strings.TrimSuffix(e.Name, "/"); {
@@ -141,7 +142,8 @@ func (s store) current(dir uint64, e fs.SortedEntry) (fs.Object, error) {
 	if o, err = s.FindObject(dir, name); err != nil {
 		return o, err
 	}
-	if s.release(o.Ino); o.IsDir() != isDir {
+	s.release(o.Ino)
+	if o.IsDir() != isDir {
 		return o, fs.ErrNotExist
 	}
 	return o, nil

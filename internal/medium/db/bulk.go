@@ -248,7 +248,8 @@ func (b *Bulk) EndKey() (err error) {
 		err = b.sortElements()
 	}
 	w := b.row
-	if b.row.kind = None; err != nil || w.kind != String && w.count == 0 {
+	b.row.kind = None
+	if err != nil || w.kind != String && w.count == 0 {
 		return err
 	}
 	b.keys[w.kind]++

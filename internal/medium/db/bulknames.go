@@ -85,7 +85,8 @@ func (l *nameLog) put(last []byte, name loggedName) error {
 	p := binary.LittleEndian.AppendUint16(l.pending, uint16(shared))
 	p = binary.LittleEndian.AppendUint16(p, uint16(len(name.key)-shared))
 	p = binary.LittleEndian.AppendUint64(p, uint64(name.position))
-	if l.pending = append(p, name.key[shared:]...); len(l.pending) < maxNameBuffer {
+	l.pending = append(p, name.key[shared:]...)
+	if len(l.pending) < maxNameBuffer {
 		return nil
 	}
 	return l.flush()
@@ -113,7 +114,8 @@ func (l *nameLog) endSegment() {
 
 func (l *nameLog) remove() error {
 	file := l.file
-	if l.file = nil; file == nil {
+	l.file = nil
+	if file == nil {
 		return nil
 	}
 	return file.Remove()
@@ -160,7 +162,8 @@ func (l *nameLog) check(ctx context.Context, failed func() error, memory int64) 
 		if more, err = s.next(); !more {
 			heap[0], heap = heap[len(heap)-1], heap[:len(heap)-1]
 		}
-		if siftDown(heap); n%4096 == 0 {
+		siftDown(heap)
+		if n%4096 == 0 {
 			err = cmp.Or(err, context.Cause(ctx), failed())
 		}
 	}

@@ -80,7 +80,8 @@ func (b *Bulk) endPacked() error {
 	if duplicate != nil {
 		return &DuplicateError{Key: shortName(b.name), Member: true, Position: duplicate.position}
 	}
-	if b.row.packed = all; len(all) > 0 {
+	b.row.packed = all
+	if len(all) > 0 {
 		b.format = max(b.format, formatPacked)
 	}
 	return nil

@@ -108,7 +108,8 @@ func (r *run) sort(entries []uint64, depth int) (duplicate uint64, found bool) {
 			to++
 		}
 		if to-from > 1 {
-			if duplicate, found = r.sort(entries[from:to], depth+4); found {
+			duplicate, found = r.sort(entries[from:to], depth+4)
+			if found {
 				return duplicate, true
 			}
 		}

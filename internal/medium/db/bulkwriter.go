@@ -60,7 +60,8 @@ func (db *DB) whileOpen(fn func() error) error {
 		db.readers.Add(1)
 		defer db.readers.Done()
 	}
-	if tx.Leave(); err != nil {
+	tx.Leave()
+	if err != nil {
 		return err
 	}
 	return fn()

@@ -126,7 +126,8 @@ func (tx *Tx) Census() Census {
 		}
 	}
 	c.ExpiringFields = e.hashes
-	if c.Expiring = e.n; e.n > 0 && e.high < uint64(e.n) {
+	c.Expiring = e.n
+	if e.n > 0 && e.high < uint64(e.n) {
 		mean, _ := bits.Div64(e.high, e.low, uint64(e.n))
 		c.MeanTTL = max(int64(mean)-tx.now, 0)
 	}

@@ -94,12 +94,14 @@ func (tx *Tx) setFieldTime(w *row, field []byte, at int64) {
 	}
 	if old != 0 {
 		tx.del(tx.blind(w.timeKey(old, field)))
-		if t.count--; old >= t.until {
+		t.count--
+		if old >= t.until {
 			t.living--
 		}
 	}
 	if at == 0 {
-		if tx.del(e); t.count == 0 {
+		tx.del(e)
+		if t.count == 0 {
 			*t = fieldTimes{}
 			tx.forgetTimeRanks(w)
 		}
@@ -112,7 +114,8 @@ func (tx *Tx) setFieldTime(w *row, field []byte, at int64) {
 	}
 	tx.put(tx.blind(key), nil)
 	tx.put(e, binary.BigEndian.AppendUint64(nil, uint64(at)))
-	if t.count++; t.count == 1 || at < t.due {
+	t.count++
+	if t.count == 1 || at < t.due {
 		t.due = at
 	}
 }
@@ -146,7 +149,8 @@ func (tx *Tx) HExpires(key, field []byte) (at int64, ok bool, err error) {
 	if err != nil || r.row.kind == None {
 		return 0, false, err
 	}
-	if at = tx.fieldTime(r.row, field); tx.fieldPassed(at) {
+	at = tx.fieldTime(r.row, field)
+	if tx.fieldPassed(at) {
 		return 0, false, nil
 	}
 	return at, at != 0 || tx.peekElement(r.row, field) != nil, nil
@@ -161,7 +165,8 @@ func (tx *Tx) HExpire(key, field []byte, at int64) (bool, error) {
 	}
 	event := "hpersist"
 	if at != 0 {
-		if at, event = boundFieldTime(at), "hexpire"; tx.fieldPassed(at) {
+		at, event = boundFieldTime(at), "hexpire"
+		if tx.fieldPassed(at) {
 			return tx.HDel(key, field)
 		}
 		if err := tx.db.MayExpireFields(); err != nil {
@@ -185,7 +190,8 @@ func (tx *Tx) HSetUntil(key, field []byte, v Value, at int64) (bool, error) {
 	if err := tx.db.MayExpireFields(); err != nil {
 		return false, err
 	}
-	if at = boundFieldTime(at); tx.fieldPassed(at) {
+	at = boundFieldTime(at)
+	if tx.fieldPassed(at) {
 		return true, nil
 	}
 	fresh, err := tx.HSet(key, field, v)

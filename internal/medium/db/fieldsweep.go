@@ -53,7 +53,8 @@ func (tx *Tx) removeOverdue(r *rec) {
 	due := w.times.due
 	it := tx.walk(tx.firstOverdue(w), w.timesEnd(), false)
 	for it.next() {
-		if due = timeOfKey(it.key); due > tx.now {
+		due = timeOfKey(it.key)
+		if due > tx.now {
 			break
 		}
 		if tx.removedFields == unitFields {
@@ -108,7 +109,8 @@ func (tx *Tx) sweepOverdueFields() {
 			tx.db.sweepBy(tx.now)
 			return
 		}
-		if tx.Unit(); !tx.mayBeOverdue(tx.find(due[0][0], due[0][1:]).row) || tx.removedFields == 0 {
+		tx.Unit()
+		if !tx.mayBeOverdue(tx.find(due[0][0], due[0][1:]).row) || tx.removedFields == 0 {
 			due = due[1:]
 		}
 	}

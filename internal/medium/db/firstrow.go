@@ -25,7 +25,8 @@ func (tx *Tx) Found(name []byte) bool {
 // looked records r as the result of the watched lookup, if one is pending, and returns r.
 func (tx *Tx) looked(r *rec) *rec {
 	if tx.firstRow == rowAwaited {
-		if tx.firstRow = rowFound; r.row.kind == None {
+		tx.firstRow = rowFound
+		if r.row.kind == None {
 			tx.firstRow = rowMissing
 		}
 	}

@@ -81,7 +81,8 @@ func (p packed) check(count int64) error {
 func (p packed) between(low, high Bound) packed {
 	if high.Name != nil {
 		_, from, to := p.find(high.Name)
-		if p = p[:to]; high.Open {
+		p = p[:to]
+		if high.Open {
 			p = p[:from]
 		}
 	}
@@ -127,7 +128,8 @@ func (tx *Tx) putElement(w *row, name, val []byte) (fresh bool) {
 	if p := w.packed; p != nil {
 		old, from, to := p.find(name)
 		size := len(p) - (to - from) + packedSize(name, val)
-		if fresh = old == nil; size <= maxPackedBytes && (!fresh || w.count < maxPackedElements) {
+		fresh = old == nil
+		if size <= maxPackedBytes && (!fresh || w.count < maxPackedElements) {
 			tx.atLeast(formatPacked)
 			tx.usePacked(w, name, true)
 			w.packed = append(append(make(packed, 0, size), p[:from]...).add(name, val), p[to:]...)

@@ -24,7 +24,8 @@ func (s *Snapshot) Try(fn func()) (unreadable error) {
 	outer := s.view.trial
 	s.view.trial = &unreadable
 	defer func() {
-		if s.view.trial = outer; unreadable != nil {
+		s.view.trial = outer
+		if unreadable != nil {
 			_ = recover() // A key can seem to lack its parts, as in Tx.call.
 		}
 	}()
@@ -51,7 +52,8 @@ func (s *Snapshot) SalvageKeys(ctx context.Context, lost func(after, before []by
 			from = append(bytes.Clone(last), 0)
 			continue
 		}
-		if from = s.nextReadable(ctx, from); ctx.Err() != nil {
+		from = s.nextReadable(ctx, from)
+		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		lost(nameOfRow(last), nameOfRow(from))

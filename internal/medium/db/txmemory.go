@@ -7,7 +7,8 @@ func (tx *Tx) MemoryEstimate() int { return tx.size }
 // Memory is MemoryEstimate without the replaced values. It visits every record.
 func (tx *Tx) Memory() (bytes int) {
 	for key, r := range tx.recs {
-		if bytes += len(key) + recCost; r.row != nil {
+		bytes += len(key) + recCost
+		if r.row != nil {
 			bytes += r.row.bytes()
 		} else {
 			bytes += len(r.val)

@@ -36,7 +36,8 @@ func (u *undo) save(r *rec) {
 	r.saved = u.unit
 	s := savedRec{r: r, val: r.val}
 	if r.row != nil {
-		if s.row = *r.row; s.row.stream != nil {
+		s.row = *r.row
+		if s.row.stream != nil {
 			s.stream = *s.row.stream
 		}
 	}
@@ -105,9 +106,11 @@ func (tx *Tx) rollBackUnit() {
 		tx.recs[r.key] = r
 	}
 	for _, s := range u.saved {
-		if s.r.val = s.val; s.r.row != nil {
+		s.r.val = s.val
+		if s.r.row != nil {
 			s.row.val = slices.Clip(s.row.val) // The unit may have appended to the value and returned the result.
-			if *s.r.row = s.row; s.row.stream != nil {
+			*s.r.row = s.row
+			if s.row.stream != nil {
 				*s.row.stream = s.stream
 			}
 		}

@@ -12,7 +12,8 @@ func (tx *Tx) zfromOtherEnd(key []byte, start, stop, n int64, back bool, fn func
 	var found []scored
 	rank := n
 	err := tx.ZScores(key, MinScore, MaxScore, !back, func(m []byte, s Score) bool {
-		if rank--; rank <= stop {
+		rank--
+		if rank <= stop {
 			found = append(found, scored{m, s})
 		}
 		return rank > start

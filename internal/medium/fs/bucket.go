@@ -44,7 +44,8 @@ func (f *FS) loadBucket(format byte) error {
 	k := &f.index.bucket
 	k.on.Store(true)
 	_, err := f.index.get([]byte{keyAllSorted})
-	if k.sorted.Store(err == nil); err == ErrNotExist {
+	k.sorted.Store(err == nil)
+	if err == ErrNotExist {
 		k.unsorted <- struct{}{}
 		return nil
 	}
@@ -184,7 +185,8 @@ func (f *FS) sortSome(from key) (next key, err error) {
 	defer f.release(dir)
 	b, n, end := f.index.batch(), 0, next
 	err = f.index.scan(from.two(), end.two(), func(k, v []byte) (bool, error) {
-		if n++; n > sortBatch {
+		n++
+		if n > sortBatch {
 			copy(next[:], k)
 			return false, nil
 		}
@@ -245,7 +247,8 @@ func (f *FS) sortInMemory(ino uint64, from string, limit int) (list []SortedEntr
 	err = f.index.scan(start.one(), end.one(), func(_, v []byte) (bool, error) {
 		e, err := decodeEntry(v)
 		if name := e.sortedName(); name >= from {
-			if list = append(list, SortedEntry{name, e.ino}); len(list) > 2*limit {
+			list = append(list, SortedEntry{name, e.ino})
+			if len(list) > 2*limit {
 				keepFirst()
 			}
 		}

@@ -150,12 +150,14 @@ func (c *Client) conflictOn(ino uint64) (uint64, *conflict) {
 	}
 	k := w.conflicts[ino]
 	if k == nil {
-		if k = new(conflict); w.conflicts == nil {
+		k = new(conflict)
+		if w.conflicts == nil {
 			w.conflicts = map[uint64]*conflict{}
 		}
 		w.conflicts[ino] = k
 	}
-	if k.round = w.round; k.durable {
+	k.round = w.round
+	if k.durable {
 		return 0, nil
 	}
 	return ino, k
@@ -362,7 +364,8 @@ func (c *Client) dependOn(ino uint64) error {
 
 // noteWriter records who has made or written a locked inode.
 func (in *inode) noteWriter(c *Client) {
-	if in.writes++; in.writer == 0 {
+	in.writes++
+	if in.writer == 0 {
 		in.writer = c.id
 	} else if in.writer != c.id {
 		in.writer = severalWriters

@@ -298,7 +298,8 @@ func (f *FS) discardLeaked(ctx context.Context) (leaked int64, err error) {
 			if err == nil && n > 0 { // The usual cause is that a file has been given the pages since.
 				n, err = f.discardIfFree(ctx, r.at)
 			}
-			if leaked += n; err != nil {
+			leaked += n
+			if err != nil {
 				return leaked, err
 			}
 		}

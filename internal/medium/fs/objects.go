@@ -349,7 +349,8 @@ func (f *FS) publish(in *inode, label string, t Target) (Object, Change, error) 
 	} else {
 		in.takePermissions(b, kept)
 		b.note(f.unname(old, dir, b))
-		if change.Child = old.ino; old.gone() {
+		change.Child = old.ino
+		if old.gone() {
 			change.Gone = old.ino
 		}
 	}

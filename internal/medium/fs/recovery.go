@@ -298,7 +298,8 @@ func (c *Client) revoke() error {
 	if s == nil {
 		return nil
 	}
-	if s.noteDisturbed(); s.token.Load() == 0 {
+	s.noteDisturbed()
+	if s.token.Load() == 0 {
 		return nil
 	}
 	r.replaying.Lock()
@@ -445,7 +446,8 @@ func (c *Client) Abandon() {
 	c.f.locks.mu.Unlock()
 	r.mu.Lock()
 	listed := slices.Contains(r.list, c)
-	if s.disconnect = nil; listed {
+	s.disconnect = nil
+	if listed {
 		s.replay.Store(nil)
 		s.lostAt.CompareAndSwap(0, time.Now().UnixNano())
 		s.crashed.Store(time.Now().UnixNano())

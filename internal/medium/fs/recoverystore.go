@@ -316,7 +316,8 @@ func (c *Client) loadMarks(p *replay) error {
 	err := c.f.index.scan(from.two(), to.two(), func(_, value []byte) (bool, error) {
 		v := &varints{rest: value}
 		n, request, ino := v.number(), v.number(), v.number()
-		if last = max(last, n); len(v.rest) == 0 {
+		last = max(last, n)
+		if len(v.rest) == 0 {
 			p.applied[request] = ino
 		} else if end := v.number(); end > 0 {
 			data = append(data, dataMark{n % MaxJournal, request, ino, end, 0})

@@ -120,7 +120,8 @@ type varints struct {
 
 func (v *varints) atMost(limit uint64) uint64 {
 	n, size := binary.Uvarint(v.rest)
-	if v.bad = v.bad || size <= 0 || n > limit; v.bad {
+	v.bad = v.bad || size <= 0 || n > limit
+	if v.bad {
 		return 0
 	}
 	v.rest = v.rest[size:]
@@ -132,7 +133,8 @@ func (v *varints) int64() int64   { return int64(v.atMost(math.MaxInt64)) }
 
 func (v *varints) text() string {
 	n := v.atMost(uint64(len(v.rest)))
-	if v.bad = v.bad || n > uint64(len(v.rest)); v.bad {
+	v.bad = v.bad || n > uint64(len(v.rest))
+	if v.bad {
 		return ""
 	}
 	s := string(v.rest[:n])

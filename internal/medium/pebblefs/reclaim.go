@@ -88,7 +88,8 @@ func (x *Index) planReclaim(m *pebble.Metrics) (freeing int64, again bool) {
 	}
 	// Pebble's estimate knows nothing of records that lie in the log or in level 0.
 	garbage := min(max(estimate-r.floor, min(deleted-r.compacted, int64(m.WAL.Size)+m.Levels[0].TablesSize)), total)
-	if freeing = min(max(garbage, deleted-r.flushed), total); freeing < max(minGarbageShort, total/garbageShareShort) {
+	freeing = min(max(garbage, deleted-r.flushed), total)
+	if freeing < max(minGarbageShort, total/garbageShareShort) {
 		freeing = 0
 	}
 	short := x.fs != nil && !x.fs.vol.HasSpace(shortBytes)
@@ -194,7 +195,8 @@ func steps(levels [][]pebble.SSTableInfo, step int64) (list []pebble.KeyRange) {
 		size := int64(0)
 		for _, t := range levels[len(levels)-1] {
 			if cut := t.Largest.UserKey; bytes.Compare(r.Start, cut) < 0 && bytes.Compare(cut, r.End) < 0 {
-				if size += int64(t.Size); size >= step {
+				size += int64(t.Size)
+				if size >= step {
 					list = append(list, pebble.KeyRange{Start: r.Start, End: cut})
 					r.Start, size = cut, 0
 				}

@@ -159,7 +159,8 @@ func (x *Index) maintain() (again bool) {
 	var retained int64
 	if !x.Prepared() {
 		// A long log that was replayed is not left in memory.
-		if retained = x.fs.retainedBytes(); retained > replayed {
+		retained = x.fs.retainedBytes()
+		if retained > replayed {
 			again = !x.fs.vol.HasSpace(retained) || x.WouldWait() || x.Prepare() != nil
 		}
 	}

@@ -68,7 +68,8 @@ func (v *Volume) Admit(ctx context.Context, n int64) error {
 func (v *Volume) AwaitReserve(ctx context.Context, n int64) error {
 	try := func() int64 {
 		r := v.store.Room()
-		if v.noteSpace(r); r.Total == 0 {
+		v.noteSpace(r)
+		if r.Total == 0 {
 			return 0
 		}
 		kept := atoll.ReservesFor(r.Total)
@@ -177,7 +178,8 @@ func (v *Volume) admitWrite(ctx context.Context, off, n int64) (booked int64, er
 // book reserves n bytes if that leaves floor bytes free. Otherwise it returns how many are missing.
 func (v *Volume) book(n, floor int64) (missing int64) {
 	v.owe(n)
-	if missing = floor - v.free(0); missing > 0 {
+	missing = floor - v.free(0)
+	if missing > 0 {
 		v.owe(-n)
 	}
 	return missing
@@ -212,7 +214,8 @@ func (v *Volume) overdraft(n int64) (floor int64) {
 		a.mu.share = free - a.mu.floor
 	}
 	a.mu.drawn = now
-	if a.mu.share -= n + 2*atoll.BlockSize; a.mu.share >= 0 { // The size includes the header and padding.
+	a.mu.share -= n + 2*atoll.BlockSize
+	if a.mu.share >= 0 { // The size includes the header and padding.
 		return -limit
 	}
 	return a.mu.floor
@@ -250,7 +253,8 @@ func (c *Claim) SetOwed(n int64) { c.v.owe(n - c.owed.Swap(n)) }
 // count as reclaimable, so writers wait for them.
 func (c *Claim) SetFreeing(n int64) {
 	more := n - c.freeing.Swap(n)
-	if c.v.admission.freeing.Add(more); more > 0 {
+	c.v.admission.freeing.Add(more)
+	if more > 0 {
 		c.v.pool.changed.Store(true)
 	}
 }

@@ -33,7 +33,8 @@ func (v *Volume) awaitReaper(ctx context.Context) error {
 		if err := pollPause(ctx); err != nil {
 			return err
 		}
-		if idle++; v.reclaim.reapDue.Load() || v.reclaim.working.Load() > 0 {
+		idle++
+		if v.reclaim.reapDue.Load() || v.reclaim.working.Load() > 0 {
 			idle = 0
 		}
 	}

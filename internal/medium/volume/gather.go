@@ -77,7 +77,8 @@ func (v *Volume) gather(ctx context.Context, p pageNo, dst []byte, locs []atoll.
 		if checkBits(sums[i], v.pages.owner(loc), uint64(p)+uint64(i)) != loc.Check() {
 			return false, nil
 		}
-		if pages++; len(locs) < aheadBig || scattered {
+		pages++
+		if len(locs) < aheadBig || scattered {
 			v.cache.add(v.key(loc), dst[i*atoll.BlockSize:][:atoll.BlockSize], false)
 		}
 	}

@@ -72,7 +72,8 @@ func locateRuns(locs []atoll.Location, locate Locator) (Located, bool) {
 		if locs[0] != 0 {
 			e, ok = locate(locs[0].Ordinal(), locs[0].Block(), e.Blocks)
 		}
-		if found.add(e); !ok || len(found.Extents) > 1+len(found.Checks)/minLocatedRun {
+		found.add(e)
+		if !ok || len(found.Extents) > 1+len(found.Checks)/minLocatedRun {
 			return Located{}, false
 		}
 		locs = locs[e.Blocks:]

@@ -201,7 +201,8 @@ func (p *Pool) Maintain() {
 		if use := v.use(); use.Reclaimable == 0 && use.Pending == 0 {
 			continue
 		}
-		if v.gauge(); v.admission.free.Load() < nearBytes { // A writer on another server may be waiting.
+		v.gauge()
+		if v.admission.free.Load() < nearBytes { // A writer on another server may be waiting.
 			p.Reclaim()
 		}
 	}

@@ -66,10 +66,12 @@ func (s *scans) spend(leaves []uint32, cost int64) {
 	for _, li := range leaves {
 		delete(s.leaves, li)
 	}
-	if s.credit -= cost; len(s.leaves) == 0 {
+	s.credit -= cost
+	if len(s.leaves) == 0 {
 		s.leaves, s.credit = nil, 0
 	}
-	if s.refused = 0; cost == 0 {
+	s.refused = 0
+	if cost == 0 {
 		s.refused = s.credit
 	}
 }

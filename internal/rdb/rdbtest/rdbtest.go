@@ -92,7 +92,8 @@ func Start(t testing.TB, program string, snapshot []byte, args ...string) *Serve
 	}
 	logPath := filepath.Join(s.Dir, "log")
 	args = append([]string{"--bind", "127.0.0.1", "--port", s.Port, "--dir", s.Dir, "--save", "", "--logfile", logPath, "--repl-diskless-sync-delay", "0"}, args...)
-	if _, s.Version = Version(t, program); s.Version >= 700 {
+	_, s.Version = Version(t, program)
+	if s.Version >= 700 {
 		args = append([]string{"--enable-debug-command", "yes", "--sanitize-dump-payload", "yes"}, args...)
 	}
 	cmd := exec.Command(program, args...)

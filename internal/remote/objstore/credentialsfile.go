@@ -46,7 +46,8 @@ func ParseCredentials(text, name string) (Credentials, error) {
 	}
 	usable := slices.DeleteFunc(slices.Sorted(maps.Keys(profiles)), func(name string) bool { return profiles[name].credentials().AccessKey == "" })
 	if name == "" {
-		if name = defaultProfile; profiles[name] == nil && len(usable) == 1 {
+		name = defaultProfile
+		if profiles[name] == nil && len(usable) == 1 {
 			name = usable[0]
 		}
 	}

@@ -183,7 +183,8 @@ func (s *s3) List(ctx context.Context, prefix, after string, fn func(Object) boo
 		err := s.retry(ctx, "list", prefix, func() error {
 			began := after
 			err := s.list(ctx, prefix, &after, fn)
-			if done = err == nil; after != began {
+			done = err == nil
+			if after != began {
 				return nil // The listing has made progress, so the rest gets all attempts again.
 			}
 			return err

@@ -36,13 +36,15 @@ func CheckStore(t *testing.T, store objstore.Store) {
 			for _, after := range []string{"", "a.c", "a/b/c", "a/b/~", "a/~", "z"} {
 				var got []string
 				err := store.List(ctx, prefix, after, func(o objstore.Object) bool {
-					if got = append(got, o.Name); o.Size != 10 || o.Modified.IsZero() {
+					got = append(got, o.Name)
+					if o.Size != 10 || o.Modified.IsZero() {
 						t.Errorf("listed %+v", o)
 					}
 					return len(got) < 6
 				})
 				want := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return n <= after || !strings.HasPrefix(n, prefix) })
-				if want = want[:min(len(want), 6)]; err != nil || !slices.Equal(got, want) {
+				want = want[:min(len(want), 6)]
+				if err != nil || !slices.Equal(got, want) {
 					t.Errorf("List %q after %q: %v, %v; want %v", prefix, after, got, err, want)
 				}
 			}
@@ -83,7 +85,8 @@ func CheckRefusals(t *testing.T, s *Server) {
 		{WebPage, nil, nil},
 	} {
 		config := proxy.Config(t)
-		if config.Attempts = 3; c.change != nil {
+		config.Attempts = 3
+		if c.change != nil {
 			c.change(&config)
 		}
 		proxy.SetFaults(func(*http.Request) Fault { return c.fault })

@@ -41,7 +41,8 @@ func (c *Redis) Want(reply, command string) {
 	if err == nil && line[0] == '$' && line[1] != '-' {
 		line, err = c.Reader.ReadString('\n')
 	}
-	if line = strings.TrimSpace(line); err != nil || line != reply {
+	line = strings.TrimSpace(line)
+	if err != nil || line != reply {
 		c.T.Errorf("%s: %q, %v, want %q", command, line, err, reply)
 	}
 }
