@@ -24,6 +24,10 @@ const (
 	// twenty writes in it, so the next one waits for the burst to end: until it is whole, or for a pause of burstGap.
 	minBurst = 4
 	burstGap = 100 * time.Microsecond
+	// Where even the fastest batch takes slowFlush, two halves of a queue would only wait for each other's flush. There
+	// only full batches overlap, and a burst may pause slowGaps times.
+	slowFlush = 3 * time.Millisecond
+	slowGaps  = 8
 )
 
 // BlockWrite is a write of all of Buf at Off. Both are aligned to blocks.
@@ -70,11 +74,20 @@ type writeQueue struct {
 	starting bool // A worker is on its way to take a batch.
 	depth    int  // The client had this many small writes in flight when the last batch ended.
 	timed    bool // A timer will call startOverdue.
+
+	fastest time.Duration // This minimum of the batches' times creeps upward.
 }
 
 // due reports whether a batch should begin. q.mu is held.
 func (q *writeQueue) due() bool {
-	return len(q.requests) > 0 && (q.running == 0 || q.bytes >= pipelineBytes || time.Since(q.requests[0].start) >= maxQueueWait)
+	if len(q.requests) == 0 {
+		return false
+	}
+	enough := pipelineBytes
+	if q.fastest >= slowFlush {
+		enough = maxBatchWrites * atoll.BlockSize
+	}
+	return q.running == 0 || q.bytes >= enough || time.Since(q.requests[0].start) >= maxQueueWait
 }
 
 // queueWrite queues r, and reports whether the caller must run batches.
@@ -120,7 +133,7 @@ func (q *writeQueue) take(last []*request) []*request {
 			return nil
 		}
 	}
-	q.starting = q.due()
+	q.starting = q.starting || q.due() // A batch that was due stays so, since no timer watches it.
 	if !q.starting {
 		return nil
 	}
@@ -137,19 +150,27 @@ func (q *writeQueue) take(last []*request) []*request {
 
 // awaitBurst waits while the client's burst goes on. It unlocks q.mu meanwhile.
 func (q *writeQueue) awaitBurst(pause func(time.Duration)) {
-	for seen := 0; q.depth >= minBurst && seen < len(q.requests) && len(q.requests) < min(q.depth, maxBatchWrites); {
-		seen = len(q.requests)
+	gaps := 1
+	if q.fastest >= slowFlush && q.running == 0 {
+		gaps = slowGaps
+	}
+	for gaps > 0 && q.depth >= minBurst && len(q.requests) < min(q.depth, maxBatchWrites) {
+		seen := len(q.requests)
 		q.mu.Unlock()
 		pause(burstGap)
 		q.mu.Lock()
+		if len(q.requests) == seen {
+			gaps--
+		}
 	}
 }
 
-// noteDepth records how many writes the client has in flight.
-func (q *writeQueue) noteDepth() {
+// noteBatch records how long a batch took, and how many writes the client has in flight.
+func (q *writeQueue) noteBatch(took time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.depth = q.running + len(q.requests)
+	q.fastest = min(took, q.fastest+slowFlush/8)
 }
 
 // batches reports whether r goes into a batch.
@@ -167,8 +188,9 @@ func (c *conn) runBatches() {
 		for _, r := range batch {
 			writes = append(writes, BlockWrite{r.bufs[0], int64(r.off)})
 		}
+		begun := time.Now()
 		if done, err := c.opened.(Batcher).WriteBatch(c.ctx, writes); done || err != nil {
-			c.writes.noteDepth()
+			c.writes.noteBatch(time.Since(begun))
 			c.finishBatch(batch, err)
 			continue
 		}

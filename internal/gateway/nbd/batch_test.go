@@ -119,3 +119,29 @@ func TestAwaitBurst(t *testing.T) {
 		}
 	}
 }
+
+func TestSlowFlushesKeepAQueueTogether(t *testing.T) {
+	q := writeQueue{requests: []*request{{start: time.Now().Add(time.Hour)}}, bytes: pipelineBytes}
+	for _, test := range []struct {
+		took            time.Duration
+		batches, pauses int
+		overlaps        bool
+	}{
+		{time.Second, 1, 1, true}, // One stall is no slow disk.
+		{5 * time.Millisecond, 8, slowGaps, false},
+		{time.Millisecond, 1, 1, true},
+	} {
+		q.running = maxBatchWrites / 2
+		for range test.batches {
+			q.noteBatch(test.took)
+		}
+		q.mu.Lock()
+		overlaps, pauses := q.due(), 0
+		q.running = 0
+		q.awaitBurst(func(time.Duration) { pauses++ })
+		q.mu.Unlock()
+		if overlaps != test.overlaps || pauses != test.pauses {
+			t.Errorf("%+v: half a queue overlaps the other: %v; %d pauses", test, overlaps, pauses)
+		}
+	}
+}
