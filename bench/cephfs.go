@@ -15,7 +15,7 @@ import (
 
 // cephFSTarget is ceph-fuse on three replicas. If Ceph does not start, the others are measured without it.
 func (r *comparison) cephFSTarget(archive string) target {
-	diskSize := cephDiskSize(gib)
+	diskSize := cephDiskSize(gib + r.size)
 	return target{name: "cephfs", space: 3 * diskSize, start: func(ctx context.Context) (measureFunc, error) {
 		if err := installed("ceph", "ceph-mon", "ceph-osd", "ceph-mds", "ceph-fuse", "monmaptool", "rbd"); err != nil {
 			return nil, err

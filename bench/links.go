@@ -96,6 +96,9 @@ type trial struct {
 func (b *versionsBench) interleave(ctx context.Context, l *linked, trials []trial) error {
 	for round := range b.rounds {
 		for _, t := range trials {
+			if !b.trialNames.MatchString(t.what) {
+				continue
+			}
 			if err := l.Idle(ctx); err != nil {
 				return err
 			}

@@ -40,6 +40,7 @@ type options struct {
 	scale        int64         // other sizes are divided by it
 	only         *regexp.Regexp
 	targets      *regexp.Regexp
+	trialNames   regexp.Regexp
 }
 
 // part is a scenario with its defaults.
@@ -122,6 +123,7 @@ func parseFlags() (o options, list bool, err error) {
 	seconds := flag.Float64("seconds", 0, "seconds for each measurement (default 1 to 5, by scenario)")
 	size := flag.String("size", "1G", "size of a volume or large file on three servers")
 	flag.IntVar(&o.mbits, "mbits", 0, "Mbit/s of a link (default 1000 in links peers, 100 in the other links scenarios)")
+	flag.TextVar(&o.trialNames, "figures", regexp.MustCompile(""), "regular expression: figures of links peers and links six")
 	flag.Int64Var(&o.scale, "scale", 1, "divide all other sizes and counts")
 	flag.StringVar(&o.serverMemory, "memory", "320M", "memory of a server in block, mount, filled and delay;\nlittle, so that reads reach the disk")
 	flag.StringVar(&o.dir, "dir", ".", "directory on the disk to measure; the data go into a new one in it")

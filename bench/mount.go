@@ -24,6 +24,7 @@ var mountRows = []workload{
 	{name: "create and fsync", pattern: "create", depth: 8, goals: mountGoals},
 	{name: "write a large file", pattern: "write", blockSize: piece, depth: 4, goals: mountGoals},
 	{name: "read a large file", pattern: "read", blockSize: piece, depth: 4, goals: mountGoals},
+	{name: "direct reads", pattern: "direct", blockSize: piece, depth: 1, goals: []rowGoal{rateGoal("three", 0)}},
 }
 
 // mount measures a file system that is mounted at its primary, at another server or by a client, beside CephFS.
@@ -44,19 +45,21 @@ func (b *versionsBench) mount(ctx context.Context) error {
 		three := v.layout(3, "--memory", r.serverMemory)
 		targets = append(targets, r.mountTarget("three"+v.suffix, three, archive, atPrimary),
 			r.mountTarget("one"+v.suffix, v.layout(1, "--memory", r.serverMemory), archive, atPrimary),
-			treeRowsOnly(r.mountTarget("gateway"+v.suffix, three, archive, atPrimary, atGateway)),
-			treeRowsOnly(r.mountTarget("sole"+v.suffix, three, archive, atGateway)),
-			treeRowsOnly(r.mountTarget("client"+v.suffix, three, archive, atClient)))
+			remoteRowsOnly(r.mountTarget("gateway"+v.suffix, three, archive, atPrimary, atGateway)),
+			remoteRowsOnly(r.mountTarget("sole"+v.suffix, three, archive, atGateway)),
+			remoteRowsOnly(r.mountTarget("client"+v.suffix, three, archive, atClient)))
 		if v.suffix == "" { // An earlier release has no exclusive mounts.
-			targets = append(targets, treeRowsOnly(r.mountTarget("exclusive", three, archive, exclusive)))
+			targets = append(targets, remoteRowsOnly(r.mountTarget("exclusive", three, archive, exclusive)))
 		}
 	}
-	return r.measureAll(ctx, append(targets, treeRowsOnly(r.cephFSTarget(archive))))
+	return r.measureAll(ctx, append(targets, remoteRowsOnly(r.cephFSTarget(archive))))
 }
 
-// treeRowsOnly limits a target to the rows that unpack or read the tree of sources.
-func treeRowsOnly(t target) target {
-	t.takes = func(row workload) bool { return row.pattern == "untar" || row.pattern == "reread" }
+// remoteRowsOnly limits a target to the rows that show the cost of round trips.
+func remoteRowsOnly(t target) target {
+	t.takes = func(row workload) bool {
+		return row.pattern == "untar" || row.pattern == "reread" || row.pattern == "direct"
+	}
 	return t
 }
 
@@ -145,7 +148,11 @@ func (m *mountPoint) largeFile(ctx context.Context, row workload) (sample, error
 		return sample{}, err
 	}
 	m.hasLarge = true
-	s, err := file.run(ctx, file.fillTime(), "--rw="+row.pattern, "--bs=1m", fmt.Sprint("--iodepth=", row.depth))
+	job := []string{"--rw=" + row.pattern}
+	if row.pattern == "direct" {
+		job = []string{"--rw=read", "--direct=1"}
+	}
+	s, err := file.run(ctx, file.fillTime(), append(job, "--bs=1m", fmt.Sprint("--iodepth=", row.depth))...)
 	s.latencies = nil // The latencies measure only the page cache.
 	return s, err
 }
