@@ -13,7 +13,7 @@ import (
 	"github.com/atollstore/atoll/e2e/rig"
 )
 
-// smallVolume is the size of the volumes that take 4 KiB writes.
+// smallVolume is the part of a volume that takes 4 KiB writes.
 const smallVolume = 64 * piece
 
 // peersOnLinks has Atoll, Ceph and MinIO on the same three hosts, links and disks. All clients are on the first host.
@@ -79,7 +79,7 @@ func (p *peersOnLinks) addSmallWrites(ctx context.Context, store string, d fioDi
 // addVolumes takes fio's own time for the stream, which leaves out its start.
 func (p *peersOnLinks) addVolumes(ctx context.Context, store string, large, small fioDisk) error {
 	p.trials = append(p.trials, trial{"stream, volume, " + store, "links", streamGoal(store), func() (float64, error) {
-		s, err := large.run(ctx, p.second, "--rw=write", "--bs=1m", "--iodepth=16", "--buffer_pattern=0x01")
+		s, err := large.stream(ctx, 10*p.second)
 		return s.rate() * piece / p.bytesPerSecond(), err
 	}})
 	p.addSmallWrites(ctx, store, small, 1)
@@ -90,8 +90,8 @@ func (p *peersOnLinks) addVolumes(ctx context.Context, store string, large, smal
 func (p *peersOnLinks) addAtoll(ctx context.Context) error {
 	s := p.Servers[0]
 	for _, args := range [][]string{
-		{"volume", "create", "large", fmt.Sprint(p.linked.size/piece, "M"), "--cache", "writethrough"},
-		{"volume", "create", "small", fmt.Sprint(smallVolume/piece, "M"), "--cache", "writethrough"},
+		{"volume", "create", "large", "100G", "--cache", "writethrough"},
+		{"volume", "create", "small", "100G", "--cache", "writethrough"},
 		{"fs", "create", "files"},
 	} {
 		if _, err := s.Atoll(ctx, args...); err != nil {
@@ -117,8 +117,8 @@ func (p *peersOnLinks) addCeph(ctx context.Context) error {
 		return err
 	}
 	err := errors.Join(
-		c.run(ctx, "rbd", "create", "large", "--size", fmt.Sprint(p.linked.size/piece, "M")),
-		c.run(ctx, "rbd", "create", "small", "--size", fmt.Sprint(smallVolume/piece, "M")),
+		c.run(ctx, "rbd", "create", "large", "--size", "100G"),
+		c.run(ctx, "rbd", "create", "small", "--size", "100G"),
 		c.createFS(ctx),
 		c.mount(ctx, dir),
 	)

@@ -64,6 +64,11 @@ func (l *linked) writeFile(at *rig.Server, dir string) error {
 	return at.Run("", "dd", "if="+l.source, "of="+filepath.Join(dir, "file"), "bs=1M", "conv=fsync")
 }
 
+// stream writes uniform blocks in order, up to the disk's end or for a time.
+func (d fioDisk) stream(ctx context.Context, limit time.Duration) (sample, error) {
+	return d.run(ctx, limit, "--rw=write", "--bs=1m", "--iodepth=16", "--buffer_pattern=0x01", fmt.Sprintf("--runtime=%dms", limit.Milliseconds()))
+}
+
 // mountOn mounts a file system on a server's new directory.
 func mountOn(ctx context.Context, s *rig.Server, medium string) (dir string, err error) {
 	dir = filepath.Join(s.Dir, medium)
@@ -103,12 +108,19 @@ func (b *versionsBench) interleave(ctx context.Context, l *linked, trials []tria
 				return err
 			}
 			idleBefore, allBefore := machineTicks()
-			value, err := t.measure()
+			var value float64
+			flushes := l.Disks[1].Flushes.Load()
+			counts, err := l.Count(func() (err error) {
+				value, err = t.measure()
+				return err
+			})
 			if err != nil {
 				return fmt.Errorf("%s: %w", t.what, err)
 			}
 			idle, all := machineTicks()
-			b.tell("round %d  %-28s %6s %-10s cores %2.0f %% idle", round+1, t.what, number(value), t.unit, 100*(idle-idleBefore)/(all-allBefore))
+			b.tell("round %d  %-28s %6s %s", round+1, t.what, number(value), t.unit)
+			b.tell("  cores %.0f %% idle; MB sent %d, written %d, read %d; a disk's flushes %d", 100*(idle-idleBefore)/(all-allBefore),
+				counts.Network/1e6, counts.DiskWritten/1e6, counts.DiskRead/1e6, l.Disks[1].Flushes.Load()-flushes)
 			b.table.add(t.what, t.unit, t.goal, value)
 		}
 	}

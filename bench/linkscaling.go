@@ -26,24 +26,21 @@ func (b *versionsBench) sixServers(ctx context.Context, w *rig.World) error {
 		return err
 	}
 	for _, s := range slices.Concat(three.Servers, six.Servers) {
-		if _, err := s.Atoll(ctx, "volume", "create", s.Name, fmt.Sprint(six.size/2/piece+1, "M")); err != nil {
+		if _, err := s.Atoll(ctx, "volume", "create", s.Name, "100G", "--cache", "writethrough"); err != nil {
 			return err
 		}
 	}
 	if err := six.fillBucket(ctx); err != nil {
 		return err
 	}
-	writeVolumes := func(l *linked) (float64, error) {
-		return l.everywhere((l.size/2/piece+1)*piece, func(s *rig.Server, _ string) error { return s.Copy(ctx, s.Name) })
-	}
 	var ofThree float64
 	return b.interleave(ctx, six, []trial{
 		{"three servers write", "links", goal{}, func() (_ float64, err error) {
-			ofThree, err = writeVolumes(three)
+			ofThree, err = three.writeVolumes(ctx, 2*b.second)
 			return ofThree, err
 		}},
 		{"six servers write", "of three", goal{least: 1.9}, func() (float64, error) {
-			ofSix, err := writeVolumes(six)
+			ofSix, err := six.writeVolumes(ctx, 2*b.second)
 			return ofSix / ofThree, err
 		}},
 		{"six servers read by S3", "links", goal{least: 4}, func() (float64, error) {
@@ -55,6 +52,23 @@ func (b *versionsBench) sixServers(ctx context.Context, w *rig.World) error {
 			})
 		}},
 	})
+}
+
+// writeVolumes has each server write its own volume for a time, and returns the sum of their speeds in links.
+func (l *linked) writeVolumes(ctx context.Context, during time.Duration) (links float64, _ error) {
+	var g errgroup.Group
+	samples := make([]sample, len(l.Servers))
+	for i, s := range l.Servers {
+		g.Go(func() (err error) {
+			samples[i], err = nbdDisk(s.VolumeURI(s.Name), 100*gib).stream(ctx, during)
+			return err
+		})
+	}
+	err := g.Wait()
+	for _, s := range samples {
+		links += s.rate() * piece / l.bytesPerSecond()
+	}
+	return links, err
 }
 
 // fillBucket stores an object for each server through the first, and mounts the bucket at all.
