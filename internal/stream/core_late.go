@@ -61,7 +61,11 @@ func (c *writerCore) patient(limit time.Duration) time.Duration { return limit <
 func (c *writerCore) setBack() { c.setbacks = min(c.setbacks+1, maxSetbacks) }
 
 // inTime notes how long all copies took for a batch, and takes back the patience that it did not need.
-func (c *writerCore) inTime(took time.Duration) {
+// A large batch also earns patience: on full links the next will take as long, and a move would send it twice.
+func (c *writerCore) inTime(took time.Duration, blocks atoll.BlockNo) {
+	if blocks >= defaultChainBlocks {
+		c.setbacks = maxSetbacks
+	}
 	for c.setbacks > 0 && 4*took < c.cfg.hard<<c.setbacks {
 		c.setbacks--
 	}

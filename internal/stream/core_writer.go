@@ -331,10 +331,10 @@ func (c *writerCore) commit() {
 		if !c.valid {
 			return // a tick looks again
 		}
+		c.inTime(c.awake-b.sent, b.end-c.cur.acked)
 		c.cur.acked = b.end
 		c.progressed(c.now)
 		clear(c.awaited)
-		c.inTime(c.awake - b.sent)
 		c.share.acknowledged(c.awake - b.sent)
 		end := b.first + uint64(b.n)
 		if first := max(b.first, c.head); first < end {

@@ -92,6 +92,19 @@ func TestSaturatedNodeKeepsItsReplicas(t *testing.T) {
 	})
 }
 
+// After a batch that took 200 ms, the last replica answers no more.
+func TestLargeBatchesEarnPatience(t *testing.T) {
+	for entry, want := range map[string]string{"entry 1 1": "at 450ms:", "entry 1 256": "at 700ms:"} {
+		s := newWriterScript()
+		for _, line := range []string{entry, "registered 1 1,2,3 16384", "created 1 0 1 2", "after 200ms", "ok 0 0 1 2", entry, "ok 1 0 1"} {
+			s.exec(line)
+		}
+		if got := s.exec("after 1s"); len(got) == 0 || got[0] != want {
+			t.Errorf("%s: %q, want the replica given up %s", entry, got, want)
+		}
+	}
+}
+
 func TestReplicaTimeout(t *testing.T) {
 	faults := map[string]func(*fakeNode){
 		"silent":      (*fakeNode).pause,
