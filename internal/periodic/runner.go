@@ -47,7 +47,7 @@ type streak struct {
 func (r *Runner) Every(ctx context.Context, period time.Duration, jobs ...Job) {
 	for range retry.Every(ctx, period) {
 		for _, j := range jobs {
-			_ = r.run(ctx, j) // The failure is recorded, and does not hold up the other jobs.
+			_ = r.Run(ctx, j) // The failure is recorded, and does not hold up the other jobs.
 		}
 	}
 }
@@ -56,7 +56,7 @@ func (r *Runner) Every(ctx context.Context, period time.Duration, jobs ...Job) {
 func (r *Runner) Paced(ctx context.Context, pause time.Duration, next func(took time.Duration, err error) time.Duration, j Job) {
 	for retry.Sleep(ctx, pause) == nil {
 		began := time.Now()
-		err := r.run(ctx, j)
+		err := r.Run(ctx, j)
 		pause = next(time.Since(began), err)
 	}
 }
@@ -83,7 +83,8 @@ func (r *Runner) Failing() map[string]error {
 	return failing
 }
 
-func (r *Runner) run(ctx context.Context, j Job) (err error) {
+// Run runs a job once and records the outcome, for a caller with its own loop. Runs of one job must not overlap.
+func (r *Runner) Run(ctx context.Context, j Job) (err error) {
 	limited, cancel := ctx, func() {}
 	if j.Timeout > 0 {
 		limited, cancel = context.WithTimeout(ctx, j.Timeout)

@@ -169,11 +169,20 @@ func (a *Account) over(live int64) (left int64, full error) {
 	return left, full
 }
 
-// Run counts what open media take, until ctx ends.
+// Run counts what open media take, until ctx ends. Its two steps share a goroutine: tellDatabases would
+// take a database for full while UpdateAll has its account and waits for a slow catalog.
 func (s *Service) Run(ctx context.Context, jobs *periodic.Runner) {
-	stop := periodic.Tick(dbEvery, func(context.Context) { s.tellDatabases() })
-	defer stop()
-	jobs.Every(ctx, tallyEvery, periodic.Job{Name: "count the use of quotas", Timeout: time.Minute, Run: s.UpdateAll})
+	tally, tell := time.Tick(tallyEvery), time.Tick(dbEvery)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tell:
+			s.tellDatabases()
+		case <-tally:
+			_ = jobs.Run(ctx, periodic.Job{Name: "count the use of quotas", Timeout: time.Minute, Run: s.UpdateAll}) // Run logs the error.
+		}
+	}
 }
 
 // tellDatabases says to open databases whether their quotas are used up. They cannot
