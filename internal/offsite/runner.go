@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/remote"
 	"github.com/atollstore/atoll/internal/remote/objstore"
@@ -51,6 +52,7 @@ type Options struct {
 	Catalog *catalog.Catalog
 	Media   *mediaset.Set
 	Control Control
+	Jobs    *periodic.Runner // Jobs runs the leader's periodic work.
 	// Session returns the server's present session, Leads whether it is the elected controller.
 	Session func() *catalog.Session
 	Leads   func() bool

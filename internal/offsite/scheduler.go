@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/periodic"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/settings"
 )
@@ -37,35 +38,50 @@ func (r *Runner) lead(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	var running sync.Map
-	start := func(name string, limit time.Duration, work func(context.Context) error) {
-		if _, busy := running.LoadOrStore(name, true); busy {
+	start := func(j periodic.Job) {
+		if _, busy := running.LoadOrStore(j.Name, true); busy {
 			return
 		}
 		wg.Go(func() {
-			defer running.Delete(name)
-			limited, cancel := context.WithTimeout(ctx, limit)
-			defer cancel()
-			if err := work(limited); err != nil && ctx.Err() == nil {
-				r.opts.Log.Warn("periodic work for remotes failed; retrying", "what", name, "err", err)
-			}
+			defer running.Delete(j.Name)
+			_ = r.opts.Jobs.Run(ctx, j) // Run logs the error.
 		})
 	}
+	assignRules := func(ctx context.Context) error { return AssignRules(ctx, r.cat) }
 	var assigned time.Time
 	for range retry.Every(ctx, leadEvery) {
-		st := r.cat.State()
-		unused := len(st.Remotes)+len(st.RemoteCopies)+len(st.RemoteJobs) == 0
-		if unused || !r.opts.Leads() || st.Restored != nil {
+		if !r.leadsRemotes() {
 			continue
 		}
 		if time.Since(assigned) > assignEvery {
 			assigned = time.Now()
-			start("assignment of rules", ruleLimit, func(ctx context.Context) error { return AssignRules(ctx, r.cat) })
+			start(periodic.Job{Name: "assign media to rules", If: r.leadsRemotes, Timeout: ruleLimit, Run: assignRules})
 		}
-		for _, rule := range dueRules(st, time.Now()) {
-			start("rule "+rule.Name, ruleLimit, func(ctx context.Context) error { return r.runRule(ctx, rule) })
+		for _, rule := range dueRules(r.cat.State(), time.Now()) {
+			start(r.ruleJob(rule))
 		}
-		start("remote schedules", time.Minute, r.startScheduled)
-		start("upkeep", time.Minute, r.upkeep)
+		start(periodic.Job{Name: "start scheduled copies", If: r.leadsRemotes, Timeout: time.Minute, Run: r.startScheduled})
+		start(periodic.Job{Name: "maintain remotes", If: r.leadsRemotes, Timeout: time.Minute, Run: r.upkeep})
+	}
+}
+
+// leadsRemotes reports whether the cluster uses remotes, and this server has to schedule their work.
+func (r *Runner) leadsRemotes() bool {
+	st := r.cat.State()
+	used := len(st.Remotes)+len(st.RemoteCopies)+len(st.RemoteJobs) > 0
+	return used && st.Restored == nil && r.opts.Leads()
+}
+
+// ruleJob returns the job that runs a due rule. Status lists its failure until the rule has run, or is paused or removed.
+func (r *Runner) ruleJob(rule catalog.RemoteRule) periodic.Job {
+	pending := func() bool {
+		now, exists := r.cat.State().RemoteRules[rule.Name]
+		stillDue := exists && !now.Paused && now.State.Last.Equal(rule.State.Last)
+		return stillDue && r.leadsRemotes()
+	}
+	return periodic.Job{
+		Name: fmt.Sprintf("run rule %q", rule.Name), If: pending, Timeout: ruleLimit,
+		Run: func(ctx context.Context) error { return r.runRule(ctx, rule) },
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/periodic"
 )
 
 // slowControl takes versions of one medium, but only after ready is closed.
@@ -33,6 +34,7 @@ func TestLeadStartsRulesAndSchedules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v, ctx, control := newVault(t, "a", "b", "ruled"), t.Context(), slowControl{ready: make(chan struct{})}
 		v.opts.Control, v.opts.Leads = control, func() bool { return true }
+		v.opts.Jobs = &periodic.Runner{Log: v.opts.Log, HasQuorum: v.opts.Leads}
 		snapshot := func(version uint64) {
 			group := catalog.CopyGroup{Series: catalog.ScheduleSeries(time.Hour), ID: fmt.Sprint(version), Size: 2}
 			for _, name := range []string{"a", "b"} {

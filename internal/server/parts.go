@@ -106,7 +106,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.wg.Go(func() { mirrors.Run(bg) })
 	jobs := offsite.NewRunner(offsite.Options{
 		Catalog: s.cat, Media: s.volumes, Control: s.control.Backend, Session: s.session, Leads: s.leads, Note: s.events.Note,
-		Stopping: s.stopping, Memory: s.memory.Share(budget.Remotes), Background: s.users, Log: s.log,
+		Jobs: s.jobs, Stopping: s.stopping, Memory: s.memory.Share(budget.Remotes), Background: s.users, Log: s.log,
 	})
 	s.wg.Go(func() { jobs.Run(bg) })
 	s.wg.Go(func() { s.stats.ReportLoad(bg, s.stopping, s.session, s.opts.weighEvery) })
