@@ -15,6 +15,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
@@ -23,7 +24,6 @@ import (
 	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/replay"
-	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/settings"
 )
@@ -42,13 +42,9 @@ import (
 // Only a sole writer retries that. Otherwise its clients are disconnected, by which they know that the outcome is
 // unknown.
 
-const (
-	// failoverTimeout is how long calls wait for the next primary.
-	failoverTimeout = mediaset.OpenTimeout
-	// reconnectTimeout is how long calls retry an unreachable primary that still has its lease. A dead primary's lease ends
-	// sooner, and a live primary hands over sooner if another server is better connected.
-	reconnectTimeout = 15 * time.Second
-)
+// reconnectTimeout is how long calls retry an unreachable primary that still has its lease. A dead primary's lease ends
+// sooner, and a live primary hands over sooner if another server is better connected.
+const reconnectTimeout = 15 * time.Second
 
 // FailoverDevice is the failover device that the clients of one volume share at this server.
 type FailoverDevice struct {
@@ -208,7 +204,7 @@ func (f *FailoverDevice) next(ctx context.Context, at *Target, err error) *Targe
 	if !moved || ctx.Err() != nil {
 		return nil
 	}
-	limited, cancel := context.WithTimeout(ctx, failoverTimeout)
+	limited, cancel := context.WithTimeout(ctx, await.Timeout)
 	defer cancel()
 	to, err := f.Seek(limited, at, err)
 	if err != nil && ctx.Err() == nil { // If ctx has ended, only this client has left.
@@ -293,7 +289,7 @@ func (f *FailoverDevice) intact(ctx context.Context, last, at *Target) bool {
 
 // closedCleanly reports whether a target's primary is known to have closed the volume cleanly.
 func (f *FailoverDevice) closedCleanly(ctx context.Context, at *Target) bool {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), failoverTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), await.Timeout)
 	defer cancel()
 	h, err := f.set.s.env.Catalog.Head(ctx, f.Rec.ID)
 	return err == nil && h.Since != 0 && h.Since <= at.epoch
@@ -315,22 +311,15 @@ func (f *FailoverDevice) Seek(ctx context.Context, last *Target, cause error) (*
 		return nil, fmt.Errorf("volume %q: %w", f.Rec.Name, atoll.ErrFenced)
 	}
 	begun := time.Now()
-	err := f.awaitNextPrimary(ctx, last, cause, begun)
 	var at *Target
-	for backoff := retry.NewBackoff(5*time.Millisecond, 100*time.Millisecond); err == nil; {
-		if at, err = f.resume(ctx, last); err == nil {
-			break
+	err := await.Primary(ctx, true, func() (_ await.Outcome, err error) {
+		if err := f.awaitNextPrimary(ctx, last, cause, begun); err != nil {
+			return await.Done, err
 		}
-		moves := errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrClosed) || errors.Is(err, atoll.ErrFenced)
-		if errors.Is(err, errDied) || !moves && (last == nil || !isTransient(err)) {
-			break
-		}
-		select {
-		case <-time.After(backoff.Next()):
-			err = f.awaitNextPrimary(ctx, last, cause, begun)
-		case <-ctx.Done():
-		}
-	}
+		at, err = f.resume(ctx, last)
+		transient := await.PrimaryLost(err) || last != nil && isTransient(err)
+		return await.Unknown.If(transient && !errors.Is(err, errDied)), err
+	})
 	if errors.Is(err, errSamePrimary) {
 		return last, nil
 	}
@@ -418,10 +407,10 @@ func (f *FailoverDevice) awaitNextPrimary(ctx context.Context, last *Target, cau
 		return fmt.Errorf("import to volume %q was interrupted: %w", f.Rec.Name, atoll.ErrUnreachable)
 	}
 	s, durable, lost := f.set.s, f.durable(last), connectionLost(cause)
-	for backoff := retry.NewBackoff(2*time.Millisecond, 50*time.Millisecond); ; {
+	return await.PrimaryWithin(ctx, await.Timeout, 50*time.Millisecond, true, func() (await.Outcome, error) {
 		h, err := s.env.Catalog.Head(ctx, f.Rec.ID)
 		if err != nil && !isTransient(err) {
-			return err
+			return await.Done, err
 		}
 		_, alive := s.env.Catalog.State().Processes[h.Process]
 		sole := last.replays && last.primary != nil && h.SoleWriter == f.id
@@ -429,24 +418,22 @@ func (f *FailoverDevice) awaitNextPrimary(ctx context.Context, last *Target, cau
 		case err != nil:
 		case h.Clean || h.Epoch > last.epoch:
 			if durable || sole || h.Since != 0 && h.Since <= last.epoch {
-				return nil
+				return await.Done, nil
 			}
-			return f.errDied()
+			return await.Done, f.errDied()
 		case !alive && (durable && lost || sole):
-			return nil // This server takes the volume over, or finds the server that does.
+			return await.Done, nil // This server takes the volume over, or finds the server that does.
 		case !alive, lost && time.Since(begun) > reconnectTimeout:
-			return fmt.Errorf("the primary of volume %q is gone: %w", f.Rec.Name, atoll.ErrUnreachable)
+			return await.Done, fmt.Errorf("the primary of volume %q is gone: %w", f.Rec.Name, atoll.ErrUnreachable)
 		case lost:
-			return nil // The primary still has the volume, for example after a stall.
+			return await.Done, nil // The primary still has the volume, for example after a stall.
 		case errors.Is(cause, nbd.ErrReconnect), last.primary != nil && last.Gone():
-			return nil
+			return await.Done, nil
 		case cause == nil && last.primary != nil && s.env.Catalog.State().Processes[h.Process].Wire == last.primary.Wire:
-			return errSamePrimary
+			return await.Done, errSamePrimary
 		}
-		if backoff.Wait(ctx) != nil {
-			return fmt.Errorf("wait for the next primary of volume %q: %w", f.Rec.Name, atoll.ErrTimeout)
-		}
-	}
+		return await.NotSent, fmt.Errorf("wait for the next primary of volume %q: %w", f.Rec.Name, atoll.ErrTimeout)
+	})
 }
 
 // localDevice is a volume that is open here.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/await"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
@@ -55,7 +56,7 @@ func (f *FailoverDevice) watch(at *Target, remote *remoteDevice) {
 	case <-f.life.Done():
 		return
 	}
-	ctx, cancel := context.WithTimeout(f.life, failoverTimeout)
+	ctx, cancel := context.WithTimeout(f.life, await.Timeout)
 	defer cancel()
 	_, _ = f.Seek(ctx, at, errNotSent) // After an error, the next request retries or gives up.
 }
