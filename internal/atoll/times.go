@@ -84,6 +84,13 @@ const (
 	_ = uint64(MaxMountPause - MountLockGrace)
 )
 
-// S3CacheTime is how long a server may use an access key or a bucket's record, counted from before it
-// read them. Whoever withdraws a permission waits that long before reporting success.
-const S3CacheTime = 200 * time.Millisecond
+// These times keep S3 from accepting a permission that was withdrawn.
+const (
+	// S3CacheTime is how long a server may use an access key or a bucket's record, counted from before it read them.
+	S3CacheTime = 200 * time.Millisecond
+	// S3RevokeWait is how long whoever withdraws a permission waits before reporting success.
+	S3RevokeWait = 210 * time.Millisecond
+
+	// Otherwise a server with a slow clock would still accept the permission afterwards.
+	_ = uint64(S3RevokeWait - S3CacheTime*(100+driftPercent)/100)
+)

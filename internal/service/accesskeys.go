@@ -133,7 +133,7 @@ func (b *Backend) RevokeAccessKey(ctx context.Context, r *atollv1.RevokeAccessKe
 		err = b.cat.RemoveAccessKey(ctx, k.ID)
 	}
 	if err == nil {
-		err = retry.Sleep(ctx, atoll.S3CacheTime)
+		err = retry.Sleep(ctx, atoll.S3RevokeWait)
 	}
 	if err != nil {
 		return nil, err
@@ -150,7 +150,7 @@ func (b *Backend) revokeAccessKeysOf(ctx context.Context, user string) error {
 	wait := time.Duration(0)
 	for i := 0; i < len(keys) && err == nil; i++ {
 		if keys[i].User == user || keys[i].BucketOwner == user {
-			wait, err = atoll.S3CacheTime, b.cat.RemoveAccessKey(ctx, keys[i].ID)
+			wait, err = atoll.S3RevokeWait, b.cat.RemoveAccessKey(ctx, keys[i].ID)
 		}
 	}
 	if err != nil {

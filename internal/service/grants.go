@@ -49,7 +49,7 @@ func (b *Backend) SetGrant(ctx context.Context, r *atollv1.SetGrantRequest) (*at
 		return nil, err
 	}
 	// Access keys are cached with their user's grants. The change needs its event even if the caller leaves now.
-	_ = retry.Sleep(ctx, atoll.S3CacheTime)
+	_ = retry.Sleep(ctx, atoll.S3RevokeWait)
 	out := &atollv1.Grant{Path: e.Path, Kind: "dir", Owner: g.Owner, User: u.Name, Access: r.Access}
 	if e.Medium != nil {
 		out.Kind = string(e.Medium.Kind)

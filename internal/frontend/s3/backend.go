@@ -144,7 +144,7 @@ func (b backend) Configure(ctx context.Context, bucket gateway.Bucket, change fu
 		}
 	}
 	if err == nil {
-		err = retry.Sleep(ctx, atoll.S3CacheTime)
+		err = retry.Sleep(ctx, atoll.S3RevokeWait)
 	}
 	if err == nil && rules.HasLifecycle() {
 		b.expiry.request(bucket.Name)

@@ -3,5 +3,5 @@
 //
 // S3 has no sessions, so every request names its key and bucket anew. To keep etcd out of the path
 // of most requests, a server reuses what it has looked up for atoll.S3CacheTime. Revoking a key
-// and changing or deleting a bucket wait that long, so they hold at all servers when they return.
+// and changing or deleting a bucket wait a little longer, so they hold at all servers when they return.
 package s3

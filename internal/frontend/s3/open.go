@@ -146,7 +146,7 @@ func (b backend) delete(ctx context.Context, who auth.Principal, bucket gateway.
 	if err != nil {
 		return err
 	}
-	return retry.Sleep(ctx, atoll.S3CacheTime)
+	return retry.Sleep(ctx, atoll.S3RevokeWait)
 }
 
 // peer sends requests to another server, over connections that end with its lease.
