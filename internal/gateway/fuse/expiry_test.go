@@ -11,6 +11,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -102,7 +103,7 @@ func TestReadDuringPauseSeesChange(t *testing.T) {
 	lease, other := p.mount(false, Options{sharedLease: true}), p.mount(true, Options{})
 	reader, writer := startScript(t, lease.Dir()), startScript(t, other.Dir())
 	reader.says("echo old >data; touch -d @1 data; exec 3<data; cat data", "old")
-	expired := time.After(fs.MaxCacheTime + 100*time.Millisecond)
+	expired := time.After(atoll.MountCacheTime + 100*time.Millisecond)
 	lease.pause()
 	writer.says("echo new 1<>data; touch -d @1 data", "")
 	<-expired

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -171,7 +172,7 @@ func TestChangeOutwaitsReadLease(t *testing.T) {
 			c := p.f.Attach(fs.ClientOptions{})
 			defer c.Close()
 			no(t, c.Unlink(fs.Root, "x"))
-			if took := time.Since(begun); took < fs.MaxCacheTime {
+			if took := time.Since(begun); took < atoll.MountCacheTime {
 				t.Errorf("the change has returned %v after the grant, before the lease has expired", took)
 			}
 			if name == "silent" && stat() != unix.ENOENT {

@@ -10,12 +10,6 @@ import (
 // The client with the cache lease caches each answer for a limited time. While its cache cannot be invalidated, other
 // clients' changes wait until that time is over (F6).
 
-const (
-	// MaxCacheTime is the longest time that GrantCache returns.
-	MaxCacheTime = atoll.MountCacheTime
-	cacheMargin  = atoll.MountCacheMargin
-)
-
 // cacheGrants records when cached answers expire, in nanoseconds since the file system was opened.
 type cacheGrants struct {
 	current atomic.Int64 // The client that has the lease got these answers.
@@ -38,16 +32,16 @@ func (c *Client) GrantCache() time.Duration {
 	if grant <= 0 {
 		return 0
 	}
-	raise(&f.grants.current, int64(time.Since(f.opened)+grant+cacheMargin))
+	raise(&f.grants.current, int64(time.Since(f.opened)+grant+atoll.MountCacheMargin))
 	return grant
 }
 
 // cacheTime returns how long any client may cache an answer that it gets now.
 func (f *FS) cacheTime() time.Duration {
 	if f.opts.ServesFor == nil {
-		return MaxCacheTime
+		return atoll.MountCacheTime
 	}
-	return max(min(MaxCacheTime, f.opts.ServesFor()-cacheMargin), 0)
+	return max(min(atoll.MountCacheTime, f.opts.ServesFor()-atoll.MountCacheMargin), 0)
 }
 
 // CacheDropped reports that the client's cache no longer exists, so that no change waits for it.
@@ -65,7 +59,7 @@ func (f *FS) AwaitCacheExpiry() {
 
 // inheritGrants accounts for grants that may have been made just before the file system was last closed or crashed.
 func (f *FS) inheritGrants() {
-	f.grants.current.Store(int64(MaxCacheTime + cacheMargin))
+	f.grants.current.Store(int64(atoll.MountCacheTime + atoll.MountCacheMargin))
 }
 
 // retireGrants records the current grants as those of a former holder. It is called before a client loses the lease.

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -37,13 +38,13 @@ func TestSilenceCountsAgainstLocks(t *testing.T) {
 		c.NoteSilence(silence)
 		return c
 	}
-	silent, recent := lose("a", lockGrace), lose("b", 0)
-	lost := time.Now().Add(lockGrace) // The file system has been open for long enough then.
+	silent, recent := lose("a", atoll.MountLockGrace), lose("b", 0)
+	lost := time.Now().Add(atoll.MountLockGrace) // The file system has been open for long enough then.
 	for _, c := range []*Client{silent, recent} {
 		c.Abandon()
 		c.session.lostAt.Store(lost.UnixNano())
 	}
-	r.expireSessions(lost.Add(2 * recoveryGrace))
+	r.expireSessions(lost.Add(2 * atoll.MountGrace))
 	if len(silent.Locked()) != 0 || len(recent.Locked()) != 1 {
 		t.Errorf("the silent mount has locks in %v, the other in %v", silent.Locked(), recent.Locked())
 	}

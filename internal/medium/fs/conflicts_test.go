@@ -3,6 +3,8 @@ package fs
 import (
 	"errors"
 	"testing"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // sharer returns a session without the lease that has made a file and keeps a journal.
@@ -125,7 +127,7 @@ func TestLateSessionReplaysNothing(t *testing.T) {
 	r := newReopened(t)
 	_, ino, at := sharer(t, r)
 	r.crash(Options{Medium: 7, Epoch: 2})
-	r.recoveries.list[0].session.crashed.Add(-int64(2 * recoveryGrace))
+	r.recoveries.list[0].session.crashed.Add(-int64(2 * atoll.MountGrace))
 	no(t, r.Attach(ClientOptions{}).Write(t.Context(), ino, []byte("x"), 0, false))
 	c, err := r.Recover(at, journalOptions())
 	no(t, err)

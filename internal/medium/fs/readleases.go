@@ -12,13 +12,12 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 )
 
-// A read lease lets a mount without the cache lease cache one name, or one inode's attributes, for MaxCacheTime at
+// A read lease lets a mount without the cache lease cache one name, or one inode's attributes, for atoll.MountCacheTime at
 // most. This file grants read leases, and revocation.go ends them before a change (F12).
 
 const (
 	// LeaseSpan is the longest time for which a lease can delay a change.
-	LeaseSpan  = MaxCacheTime + cacheMargin
-	leaseQuiet = atoll.ReadLeaseQuiet
+	LeaseSpan = atoll.MountCacheTime + atoll.MountCacheMargin
 	// leasePenalty is how long a client gets no leases after it has let a revocation run into the expiry.
 	leasePenalty = 10 * time.Second
 	// maxLeases bounds a file system's leases, and also its recently changed inodes. Beyond it no new key is leased.
@@ -47,7 +46,7 @@ type ReadLease struct {
 // neither block nor call the file system. ctx ends with the lease.
 type Invalidator func(ctx context.Context, l ReadLease, removed func())
 
-// readLease is the record of a lease. It stays for MaxCacheTime after the expiry.
+// readLease is the record of a lease. It stays for atoll.MountCacheTime after the expiry.
 type readLease struct {
 	ReadLease
 	expires  time.Time
@@ -134,7 +133,7 @@ func (c *Client) LeaseEntry(dir uint64, name string, a *Attr, since time.Time) (
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h, expires := t.eligible(c.id, a.Ino, since), time.Now().Add(d+cacheMargin)
+	h, expires := t.eligible(c.id, a.Ino, since), time.Now().Add(d+atoll.MountCacheMargin)
 	if h == nil || !t.fits(h, LeaseKey{Ino: a.Ino}) {
 		return 0, 0
 	}
@@ -172,7 +171,7 @@ func (c *Client) leaseAttr(a *Attr, since time.Time, created bool) time.Duration
 	if h == nil || !t.fits(h, key) {
 		return 0
 	}
-	expires := now.Add(d + cacheMargin)
+	expires := now.Add(d + atoll.MountCacheMargin)
 	if l := h.leases[key]; !created && (l == nil || l.obsolete(now)) {
 		d, expires = 0, now
 	}
@@ -203,10 +202,10 @@ func (t *leaseTable) eligible(id, ino uint64, since time.Time) *leaseHolder {
 	if h == nil || h.invalidate == nil || since.Before(h.barred) {
 		return nil
 	}
-	if time.Since(since) > MaxCacheTime { // A sweep may have removed a change that followed the read.
+	if time.Since(since) > atoll.MountCacheTime { // A sweep may have removed a change that followed the read.
 		return nil
 	}
-	if quiet := since.Add(-leaseQuiet); last.at.After(quiet) || t.overflow.After(quiet) {
+	if quiet := since.Add(-atoll.ReadLeaseQuiet); last.at.After(quiet) || t.overflow.After(quiet) {
 		return nil
 	}
 	return h
@@ -264,7 +263,7 @@ func (l *readLease) live() bool {
 	}
 }
 
-func (l *readLease) obsolete(now time.Time) bool { return now.Sub(l.expires) > MaxCacheTime }
+func (l *readLease) obsolete(now time.Time) bool { return now.Sub(l.expires) > atoll.MountCacheTime }
 
 // MoveLease runs the client's own rename, or its removal of from if to is zero. A kernel moves a cached name with its
 // timeout, so the lease has to follow.
@@ -343,7 +342,7 @@ func (t *leaseTable) sweep() {
 	defer t.mu.Unlock()
 	now := time.Now()
 	changes := len(t.changes)
-	maps.DeleteFunc(t.changes, func(_ uint64, c lastChange) bool { return now.Sub(c.at) > leaseQuiet })
+	maps.DeleteFunc(t.changes, func(_ uint64, c lastChange) bool { return now.Sub(c.at) > atoll.ReadLeaseQuiet })
 	t.changes = shrunk(t.changes, changes)
 	t.account()
 	t.late = slices.DeleteFunc(t.late, func(r lateRevocation) bool { return !r.lease.live() })

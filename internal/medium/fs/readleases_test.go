@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
 )
 
@@ -53,7 +54,7 @@ func TestBusyFileIsRevokedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLeasing()
 		l.wantWait(t, l.reader, 0)
-		l.wantLease(t, MaxCacheTime)
+		l.wantLease(t, atoll.MountCacheTime)
 		for range 10 {
 			l.wantWait(t, l.writer, 0)
 			l.wantWait(t, l.reader, 0)
@@ -63,12 +64,12 @@ func TestBusyFileIsRevokedOnce(t *testing.T) {
 		if l.revoked != 1 {
 			t.Errorf("%d revocations, want 1", l.revoked)
 		}
-		time.Sleep(leaseQuiet)
+		time.Sleep(atoll.ReadLeaseQuiet)
 		table := &l.reader.f.leases
 		if table.sweep(); table.count != 0 || len(table.changes) != 0 || l.memory.Used() != 0 {
 			t.Errorf("%d leases, %d changes and %d bytes are left", table.count, len(table.changes), l.memory.Used())
 		}
-		l.wantLease(t, MaxCacheTime)
+		l.wantLease(t, atoll.MountCacheTime)
 	})
 }
 
@@ -76,13 +77,13 @@ func TestSilentHolderCostsOneLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLeasing()
 		l.silent = true
-		l.wantLease(t, MaxCacheTime)
+		l.wantLease(t, atoll.MountCacheTime)
 		l.wantWait(t, l.writer, LeaseSpan)
 		l.file.Ino++
 		l.wantLease(t, 0)
 		l.wantWait(t, l.writer, 0)
 		time.Sleep(leasePenalty)
-		l.wantLease(t, MaxCacheTime)
+		l.wantLease(t, atoll.MountCacheTime)
 	})
 }
 
@@ -102,8 +103,8 @@ func TestReadLeaseNeedsPrimaryAndLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLeasing()
 		o := &l.reader.f.opts
-		o.ServesFor = func() time.Duration { return 2 * cacheMargin }
-		l.wantLease(t, cacheMargin)
+		o.ServesFor = func() time.Duration { return 2 * atoll.MountCacheMargin }
+		l.wantLease(t, atoll.MountCacheMargin)
 		o.ReadLeases = func() bool { return false }
 		l.wantLease(t, 0)
 	})
@@ -112,9 +113,9 @@ func TestReadLeaseNeedsPrimaryAndLevel(t *testing.T) {
 func TestExpiringLeaseGetsNoNotice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLeasing()
-		l.wantLease(t, MaxCacheTime)
-		time.Sleep(MaxCacheTime)
-		l.wantWait(t, l.writer, cacheMargin)
+		l.wantLease(t, atoll.MountCacheTime)
+		time.Sleep(atoll.MountCacheTime)
+		l.wantWait(t, l.writer, atoll.MountCacheMargin)
 		if l.revoked != 0 {
 			t.Errorf("%d revocations, want none", l.revoked)
 		}
@@ -124,9 +125,9 @@ func TestExpiringLeaseGetsNoNotice(t *testing.T) {
 func TestFullLeaseTableRenews(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLeasing()
-		l.wantLease(t, MaxCacheTime)
+		l.wantLease(t, atoll.MountCacheTime)
 		l.reader.f.leases.count = maxLeases
-		l.wantLease(t, MaxCacheTime)
+		l.wantLease(t, atoll.MountCacheTime)
 		l.file.Ino++
 		l.wantLease(t, 0)
 	})
@@ -137,12 +138,12 @@ func TestLeasesKeepToTheirMemory(t *testing.T) {
 		const limit = 64 << 10
 		l := newLeasing()
 		l.memory.Resize(limit)
-		l.wantLease(t, MaxCacheTime)
+		l.wantLease(t, atoll.MountCacheTime)
 		for ino := range uint64(1000) {
 			l.reader.LeaseEntry(Root, fmt.Sprintf("%0*d", MaxName, ino), &Attr{Ino: 1000 + ino}, time.Now())
 		}
 		l.writer.revokeLeases(LeaseKey{Ino: 3})
-		l.wantLease(t, MaxCacheTime) // A full table renews, and has space to record a change.
+		l.wantLease(t, atoll.MountCacheTime) // A full table renews, and has space to record a change.
 
 		l.memory.Resize(limit / 2)
 		l.wantLease(t, 0)
@@ -155,8 +156,8 @@ func TestLeasesKeepToTheirMemory(t *testing.T) {
 			t.Errorf("the tables count %d bytes, want nearly %d", used, limit)
 		}
 		l.wantLease(t, 0) // A change is missing from the table.
-		time.Sleep(leaseQuiet + time.Second)
+		time.Sleep(atoll.ReadLeaseQuiet + time.Second)
 		l.reader.f.leases.sweep()
-		l.wantLease(t, MaxCacheTime)
+		l.wantLease(t, atoll.MountCacheTime)
 	})
 }

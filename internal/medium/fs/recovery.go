@@ -18,9 +18,7 @@ import (
 // else only if it has crashed and is late. conflicts.go has the rest.
 
 const (
-	recoveryGrace = atoll.MountGrace
-	longGrace     = atoll.LiveMountGrace
-	// totalGrace is the limit for all steps and attempts together. The session ends then.
+	// totalGrace is the limit for all steps and attempts of a recovery together. The session ends then.
 	totalGrace = MaxPause
 	// recoveryPoll is the polling interval of a client that waits for a recovery.
 	recoveryPoll = 10 * time.Millisecond
@@ -205,9 +203,9 @@ func (f *FS) pollRecoveries() error {
 // reconnected counts.
 func (c *Client) inGrace() bool {
 	s := c.session
-	crashed, grace := s.crashed.Load(), recoveryGrace
+	crashed, grace := s.crashed.Load(), atoll.MountGrace
 	if s.replay.Load() != nil || s.remote.Load() && !c.Intact() {
-		grace = longGrace
+		grace = atoll.LiveMountGrace
 	}
 	if crashed == 0 || s.token.Load() == 0 {
 		return false

@@ -184,7 +184,7 @@ func TestLongGracePeriod(t *testing.T) {
 		"a mount that has become remote": {local, remote, crash, true},
 		"a mount that has become local":  {remote, local, crash, false},
 		"a crash after a short absence":  {remote, remote, absentFor(0), true},
-		"a crash after a long absence":   {remote, remote, absentFor(2 * recoveryGrace), false},
+		"a crash after a long absence":   {remote, remote, absentFor(2 * atoll.MountGrace), false},
 		"a second crash":                 {remote, remote, func(r *reopened, c *Client) { crash(r, c); r.crash(Options{Medium: 7, Epoch: 3}) }, true},
 		"a stop after a crash":           {remote, remote, func(r *reopened, c *Client) { crash(r, c); r.reopen(Options{Medium: 7, Epoch: 3}) }, true},
 		"a move after the mount's death": {remote, remote, func(r *reopened, c *Client) { c.Abandon(); r.reopen(Options{Medium: 7, Epoch: 2}) }, false},
@@ -204,7 +204,7 @@ func TestLongGracePeriod(t *testing.T) {
 			mount.session.crashed.Store(time.Now().Add(-d).UnixNano())
 			return mount.inGrace()
 		}
-		if awaitedFor(recoveryGrace+time.Second) != c.long || awaitedFor(longGrace+time.Second) {
+		if awaitedFor(atoll.MountGrace+time.Second) != c.long || awaitedFor(atoll.LiveMountGrace+time.Second) {
 			t.Errorf("%s: want a long grace period: %v", what, c.long)
 		}
 	}
@@ -273,7 +273,7 @@ func TestGracePeriodEnds(t *testing.T) {
 	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
 	at := checkpoint(t, c)
 	r.crash(Options{Medium: 7, Epoch: 2})
-	r.recoveries.list[0].session.crashed.Add(-int64(recoveryGrace))
+	r.recoveries.list[0].session.crashed.Add(-int64(atoll.MountGrace))
 	no(t, r.Attach(ClientOptions{}).Lock(t.Context(), Root, wholeFile, nil))
 	c, err := r.Recover(at, o)
 	if err == nil {
@@ -315,7 +315,7 @@ func TestAbandonedLocksAreFreed(t *testing.T) {
 	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
 	checkpoint(t, c)
 	c.Abandon()
-	r.expireSessions(time.Now().Add(2*lockGrace - time.Second))
+	r.expireSessions(time.Now().Add(2*atoll.MountLockGrace - time.Second))
 	r.locks.mu.Lock()
 	defer r.locks.mu.Unlock()
 	if len(heard) != 2 || heard[1].Kind != Unlock {
@@ -330,7 +330,7 @@ func TestDisconnectedMountKeepsLocks(t *testing.T) {
 	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
 	checkpoint(t, c)
 	c.Abandon()
-	late := time.Now().Add(2*lockGrace - time.Second)
+	late := time.Now().Add(2*atoll.MountLockGrace - time.Second)
 	no(t, other.Lock(t.Context(), Root+1, wholeFile, nil))
 	r.expireSessions(late)
 	if err := other.Lock(t.Context(), Root, wholeFile, nil); err != ErrLocked {

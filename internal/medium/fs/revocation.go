@@ -3,6 +3,8 @@ package fs
 import (
 	"context"
 	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // A change first revokes other clients' read leases, with no lock held, so that nobody sees the new state while a cache
@@ -19,7 +21,7 @@ type lateRevocation struct {
 	lease *readLease
 }
 
-// revokeLeases returns when no other client has a lease on the keys. None gets one for leaseQuiet.
+// revokeLeases returns when no other client has a lease on the keys. None gets one for atoll.ReadLeaseQuiet.
 func (c *Client) revokeLeases(keys ...LeaseKey) {
 	if t := &c.f.leases; t.used.Load() {
 		for !c.repeating() && t.othersInherit(c.id) { // A replayed change has revoked those before the crash.
@@ -131,7 +133,7 @@ func (t *leaseTable) beginRevocation(h *leaseHolder, l *readLease) {
 	if h.invalidate == nil || l.outdated {
 		return
 	}
-	if time.Until(l.expires) <= cacheMargin { // The notice could arrive after the change; see LeaseAttr for the harm.
+	if time.Until(l.expires) <= atoll.MountCacheMargin { // The notice could arrive after the change; see LeaseAttr for the harm.
 		return
 	}
 	context.AfterFunc(ctx, func() {

@@ -22,7 +22,6 @@ const (
 	MaxPause = atoll.MaxMountPause
 	// MaxOutage is how long a session without the lease is kept while the file system cannot serve it.
 	MaxOutage = 24 * time.Hour
-	lockGrace = atoll.MountLockGrace
 	// maxMissed bounds the changes, and the unlocks, that wait for one session.
 	maxMissed = 1 << 16
 	// maxParked bounds the parked sessions without an owner, and maxOwnerParked those of each owner.
@@ -400,7 +399,7 @@ func (f *FS) expireSessions(now time.Time) {
 		if age < MaxOutage && !c.HasLease() {
 			age = min(age, served)
 		}
-		return age > 2*MaxPause || s.wanted && min(age, served) > lockGrace || s.overflow.Load()
+		return age > 2*MaxPause || s.wanted && min(age, served) > atoll.MountLockGrace || s.overflow.Load()
 	})
 	f.dropCrashed(func(c *Client) bool {
 		lostAt := c.session.lostAt.Load()
@@ -409,11 +408,11 @@ func (f *FS) expireSessions(now time.Time) {
 		}
 		age := min(now.Sub(time.Unix(0, lostAt)).Abs(), served)
 		absent := min(age+time.Duration(c.session.silence.Load()), served)
-		late := absent > lockGrace && age > recoveryGrace
+		late := absent > atoll.MountLockGrace && age > atoll.MountGrace
 		return age > MaxPause || late && c.locksWanted()
 	})
-	if served > recoveryGrace && slices.ContainsFunc(f.clients.all(), (*Client).isAbsent) {
-		f.noteAbsentMounts(now.Add(-recoveryGrace))
+	if served > atoll.MountGrace && slices.ContainsFunc(f.clients.all(), (*Client).isAbsent) {
+		f.noteAbsentMounts(now.Add(-atoll.MountGrace))
 	}
 }
 

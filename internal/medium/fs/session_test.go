@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs/fstest"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
 )
@@ -204,11 +205,11 @@ func TestParkedSessionLosesLocks(t *testing.T) {
 	c, other := r.Attach(o), r.Attach(ClientOptions{})
 	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
 	id := park(t, c)
-	r.expireSessions(time.Now().Add(2 * lockGrace)) // The session blocks nobody yet.
+	r.expireSessions(time.Now().Add(2 * atoll.MountLockGrace)) // The session blocks nobody yet.
 	if err := other.Lock(t.Context(), Root, wholeFile, nil); err != ErrLocked {
 		t.Fatalf("the lock of a parked session: %v", err)
 	}
-	r.expireSessions(time.Now().Add(2 * lockGrace))
+	r.expireSessions(time.Now().Add(2 * atoll.MountLockGrace))
 	no(t, other.Lock(t.Context(), Root, wholeFile, nil))
 	if _, _, err := r.Resume(id, o, nil); err != ErrNoSession {
 		t.Errorf("resumed without its lock: %v", err)
@@ -223,7 +224,7 @@ func TestGraceBeginsAtOpen(t *testing.T) {
 	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
 	id := park(t, c)
 	r.locks.mu.Lock()
-	c.session.parked = time.Now().Add(-2 * lockGrace)
+	c.session.parked = time.Now().Add(-2 * atoll.MountLockGrace)
 	r.locks.mu.Unlock()
 	r.reopen(Options{Medium: 7, Epoch: 2})
 	ended, cancel := context.WithCancel(t.Context())
@@ -232,7 +233,7 @@ func TestGraceBeginsAtOpen(t *testing.T) {
 	if other.Lease(func() {}) || other.Lock(ended, Root, wholeFile, nil) == nil {
 		t.Error("a new mount has the lease or the lock")
 	}
-	r.expireSessions(r.opened.Add(lockGrace))
+	r.expireSessions(r.opened.Add(atoll.MountLockGrace))
 	_, _, err := r.Resume(id, o, nil)
 	no(t, err)
 }
