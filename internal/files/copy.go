@@ -366,7 +366,20 @@ func (c *copier) uploadPieces(ctx context.Context, f *os.File, from, to string, 
 	if err != nil || now.Size() != st.Size() || !now.ModTime().Equal(st.ModTime()) {
 		return errors.Join(fmt.Errorf("%s was changed while it was copied: %w", from, atoll.ErrConflict), c.tree.Remove(ctx, part, false))
 	}
-	return c.try(ctx, func() error { return c.tree.Move(ctx, part, to, true, a) })
+	tries := 0
+	err = c.try(ctx, func() error { tries++; return c.tree.Move(ctx, part, to, true, a) })
+	if tries == 1 || !errors.Is(err, atoll.ErrNotExist) {
+		return err
+	}
+	// An earlier try may have moved the file and lost its reply, or failed to sync. Setting no attribute only syncs.
+	if err := c.try(ctx, func() error { return c.tree.SetAttrs(ctx, to, Attrs{}) }); err != nil {
+		return err
+	}
+	mismatch := c.verify(ctx, f, to, st.Size())
+	if errors.Is(mismatch, atoll.ErrCorrupt) { // The part was removed, not moved.
+		return err
+	}
+	return mismatch
 }
 
 // verify compares a local file with what is stored.

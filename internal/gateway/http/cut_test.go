@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	nethttp "net/http"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -60,6 +62,34 @@ func TestUploadInterrupted(t *testing.T) {
 	_, err := files.Upload(ctx, src, tree, "x", files.CopyOptions{Workers: 1, Add: func(int64) { cancel() }})
 	if got := read(t, tree, "x"); !errors.Is(err, context.Canceled) || got != "old" {
 		t.Errorf("%v, and the file has %d bytes", err, len(got))
+	}
+}
+
+// An upload whose final MOVE gets no reply succeeds if, and only if, the file was moved.
+func TestUploadLosesLastReply(t *testing.T) {
+	tiertest.Standard(t)
+	c, _ := serve(t)
+	tree, src := files.At(c.Do, "now"), filepath.Join(t.TempDir(), "x")
+	no(t, os.WriteFile(src, make([]byte, files.PieceBytes+1), 0o644))
+	for ran, want := range map[string]error{"MOVE": nil, nethttp.MethodDelete: atoll.ErrNotExist} {
+		no(t, tree.Put(t.Context(), "x", strings.NewReader("old"), 3, files.Attrs{}))
+		lost := false
+		do := func(ctx context.Context, method, address string, h nethttp.Header, body io.Reader, size int64) (*nethttp.Response, error) {
+			if method != "MOVE" || lost {
+				return c.Do(ctx, method, address, h, body, size)
+			}
+			lost = true
+			resp, err := c.Do(ctx, ran, address, h, body, size)
+			if err != nil {
+				return nil, err
+			}
+			return nil, errors.Join(atoll.ErrUnreachable, resp.Body.Close())
+		}
+		_, err := files.Upload(t.Context(), src, files.At(do, "now"), "x", files.CopyOptions{})
+		replaced := read(t, tree, "x") != "old"
+		if !errors.Is(err, want) || replaced != (want == nil) {
+			t.Errorf("after %s: %v, want %v; replaced: %t", ran, err, want, replaced)
+		}
 	}
 }
 
