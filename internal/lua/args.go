@@ -23,7 +23,8 @@ func (s *State) argError(i int, problem string) {
 	name := variable{name: "?"}
 	if caller, _ := s.frameAt(1); caller != nil && caller.fn.proto != nil {
 		op := caller.fn.proto.code[caller.pc-1].op
-		if known := caller.operandName(0); known.kind != "" && (op == opCall || op == opTailCall || op == opIterate) {
+		isCall := op == opCall || op == opTailCall || op == opIterate
+		if known := caller.operandName(0); known.kind != "" && isCall {
 			name = known
 		}
 	}

@@ -114,7 +114,7 @@ func (d *jsonDecoder) scan() jsonToken {
 		return d.token(jsonBoolean, Bool(false), 5)
 	case strings.HasPrefix(rest, "null"):
 		return d.token(jsonNull, Value{ref: nullTag{}}, 4)
-	case c == '-' || isDigit(c) || d.decodeInvalid == 1 && beyondJSON(rest):
+	case c == '-', isDigit(c), d.decodeInvalid == 1 && beyondJSON(rest):
 		f, length := scanNumber(rest)
 		if length == 0 || d.decodeInvalid == 0 && beyondJSON(rest) {
 			return d.token("invalid number", Value{}, 0)

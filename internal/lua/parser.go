@@ -313,7 +313,9 @@ func (p *parser) functionBody(method bool, line int) *expr {
 	for more := p.token.kind != ")"; more; more = !f.variadic && p.accept(",") {
 		if p.token.kind == tokenName {
 			names = append(names, p.identifier())
-		} else if f.variadic = p.accept("..."); !f.variadic {
+		} else if p.accept("...") {
+			f.variadic = true
+		} else {
 			p.failHere("<name> or '...' expected")
 		}
 	}
@@ -395,7 +397,8 @@ func (p *parser) operation(floor int) *expr {
 // fold drops a constant that cannot decide a condition. It computes arithmetic on numerals, unless
 // that divides by zero or has no numeric result.
 func (p *parser) fold(e expr) *expr {
-	if (e.kind == exprAnd || e.kind == exprOr) && e.left.kind == exprConstant && e.left.value.Truth() == (e.kind == exprAnd) {
+	logical := e.kind == exprAnd || e.kind == exprOr
+	if logical && e.left.kind == exprConstant && e.left.value.Truth() == (e.kind == exprAnd) {
 		return p.parenthesized(e.right)
 	}
 	if e.kind == exprArith && e.left.isNumeral() && e.right.isNumeral() {

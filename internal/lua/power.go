@@ -95,12 +95,13 @@ func logarithm10(x float64) float64 {
 func power(x, y float64) float64 {
 	rough := math.Pow(x, y)
 	size := math.Abs(rough)
+	staysInteger := y >= 0 && x == math.Trunc(x) && size < 1<<53
 	switch {
 	case math.IsNaN(x) && math.Abs(math.Mod(y, 2)) == 1:
 		return math.Abs(x)
 	case !isPositiveFinite(size) || size < smallestNormal || !isPositiveFinite(math.Abs(x)) || math.Abs(x) == 1:
 		return withNaNOf(rough, x, y)
-	case y == 2 || y == 0.5 || y == math.Trunc(y) && (x == 2 || y >= 0 && x == math.Trunc(x) && size < 1<<53):
+	case y == 2, y == 0.5, y == math.Trunc(y) && (x == 2 || staysInteger):
 		return rough // In these cases Pow is exact, or rounds only once.
 	}
 	return math.Copysign(wideExp(wideLog(math.Abs(x)).times(wide{high: y})), rough)

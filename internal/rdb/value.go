@@ -54,7 +54,8 @@ const (
 // number their encodings differently from 22 on.
 func (r *Reader) typeOf(encoding byte) Type {
 	early := encoding == typeEarlyTimedHash || encoding == typeEarlyTimedPack
-	if r.version == valkeyVersion && encoding > typeValkeyTimedHash || r.version < timedVersion && early {
+	unknownToValkey := r.version == valkeyVersion && encoding > typeValkeyTimedHash
+	if unknownToValkey || r.version < timedVersion && early {
 		return 0
 	}
 	switch encoding {

@@ -72,13 +72,14 @@ func (q *request) davMethod() (do func() error, write bool) {
 func (q *request) davRefusal() error {
 	depth, method := strings.ToLower(q.r.Header.Get("Depth")), q.r.Method
 	overwrite := strings.ToUpper(q.r.Header.Get("Overwrite"))
+	validOverwrite := overwrite == "" || overwrite == "T" || overwrite == "F"
 	switch {
 	case method == nethttp.MethodPut && q.r.Header.Get("Content-Range")+q.r.Header.Get("Range") != "":
 		return fmt.Errorf("PUT replaces the whole file and takes no range; PATCH with Content-Range writes a part: %w", atoll.ErrInvalid)
 	case !q.dav:
 	case method == "COPY" && depth != "" && depth != "infinity" && depth != "0":
 		return invalid("Depth (want 0 or infinity)", depth)
-	case (method == "COPY" || method == "MOVE") && overwrite != "" && overwrite != "T" && overwrite != "F":
+	case (method == "COPY" || method == "MOVE") && !validOverwrite:
 		return invalid("Overwrite (want T or F)", overwrite)
 	case method == "MOVE" && q.to.err == nil && q.to.name != q.name && !q.crosses():
 		return statusError{nethttp.StatusBadGateway, fmt.Errorf("move from %s to %s: want one file system; copy, then remove: %w", q.name, q.to.name, atoll.ErrInvalid)}
@@ -168,7 +169,8 @@ func (q *request) wholeTree(p place) error {
 // checkReplace refuses to replace what is at to with what is at from if the request forbids
 // that, or if one of them contains the other. Both are in q's file system if same is set.
 func (q *request) checkReplace(from, to place, same bool) error {
-	overlap := to.name == "" || same && from.dir == to.dir && from.name == to.name
+	sameEntry := same && from.dir == to.dir && from.name == to.name
+	overlap := to.name == "" || sameEntry
 	for _, pair := range [][2]place{{from, to}, {to, from}} {
 		if outer, inner := pair[0], pair[1]; same && !overlap && outer.got && outer.attr.IsDir() {
 			err := q.outside(outer.attr.Ino, inner.dir)
@@ -178,10 +180,11 @@ func (q *request) checkReplace(from, to place, same bool) error {
 			}
 		}
 	}
+	involvesDir := from.attr.IsDir() || to.attr.IsDir()
 	switch {
 	case overlap:
 		return statusError{nethttp.StatusForbidden, fmt.Errorf("the destination is a root, or is, contains or lies in the source: %w", atoll.ErrInvalid)}
-	case to.got && !q.dav && (from.attr.IsDir() || to.attr.IsDir()): // Only WebDAV replaces whole trees.
+	case to.got && !q.dav && involvesDir: // Only WebDAV replaces whole trees.
 		return fs.ErrExist
 	case to.got && strings.EqualFold(q.r.Header.Get("Overwrite"), "F"):
 		return statusError{nethttp.StatusPreconditionFailed, fs.ErrExist}

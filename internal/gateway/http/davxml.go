@@ -118,7 +118,8 @@ func parseXML(text []byte) (*element, error) {
 // checkNames refuses what package xml lets through, but clients could not read in an answer.
 func checkNames(e xml.StartElement) error {
 	first := e.Name.Local[0]
-	if strings.Contains(e.Name.Local, ":") || first == '-' || first == '.' || '0' <= first && first <= '9' {
+	startsWithDigit := '0' <= first && first <= '9'
+	if strings.Contains(e.Name.Local, ":") || first == '-' || first == '.' || startsWithDigit {
 		return invalid("XML name", e.Name.Local)
 	}
 	for _, a := range e.Attr {

@@ -36,7 +36,7 @@ func parseIf(header string) (lists []conditionList, err error) {
 			inList, rest = false, rest[1:]
 		case inList && !not && len(rest) >= 3 && strings.EqualFold(rest[:3], "not"):
 			not, rest = true, rest[3:]
-		case c == '<' && !pending || c == '[' && inList:
+		case c == '<' && !pending, c == '[' && inList:
 			end, next := ">", condition{not: not}
 			text := &next.token
 			if c == '[' {

@@ -148,7 +148,10 @@ func (q *request) checkIf(lists []conditionList, target *request, locks lockSet,
 			}
 		}
 		if !slices.ContainsFunc(list.conditions, func(c condition) bool {
-			has := c.etag != "" && c.etag == tag || list.resource == "" && onChanges[c.token] || in == q && slices.Contains(q.moving.tokens, c.token) ||
+			isTag := c.etag != "" && c.etag == tag
+			guardsChange := list.resource == "" && onChanges[c.token]
+			guardsSource := in == q && slices.Contains(q.moving.tokens, c.token)
+			has := isTag || guardsChange || guardsSource ||
 				slices.ContainsFunc(relevant, func(l *lock) bool { return l.token == c.token })
 			return has == c.not
 		}) {

@@ -46,7 +46,10 @@ type hold struct {
 
 // below reports whether a path lies in a directory, at any depth.
 func below(path, dir string) bool {
-	return len(path) > len(dir) && (dir == "" || path[len(dir)] == '/' && strings.HasPrefix(path, dir))
+	if dir == "" {
+		return path != ""
+	}
+	return len(path) > len(dir) && path[len(dir)] == '/' && strings.HasPrefix(path, dir)
 }
 
 func (l *lock) covers(path string) bool { return l.path == path || l.deep && below(path, l.path) }
@@ -114,7 +117,8 @@ func (t *lockTable) add(l *lock) error {
 	defer t.mu.Unlock()
 	ofUser, shared := 0, 0
 	for _, old := range t.locks {
-		if old.medium == l.medium && !(old.shared && l.shared) && (old.covers(l.path) || l.covers(old.path)) {
+		incompatible := old.medium == l.medium && !(old.shared && l.shared)
+		if incompatible && (old.covers(l.path) || l.covers(old.path)) {
 			return errLocked(old)
 		}
 		if old.user == l.user {

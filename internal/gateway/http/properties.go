@@ -80,8 +80,8 @@ func wellFormed(name, content string) bool {
 
 // isProtected reports whether a property is one of DAV's own, which the server computes.
 func isProtected(name xml.Name) bool {
-	return name.Space == davSpace && (strings.HasPrefix(name.Local, "get") || strings.HasPrefix(name.Local, "quota") ||
-		slices.Contains([]string{"resourcetype", "displayname", "creationdate", "lockdiscovery", "supportedlock"}, name.Local))
+	byPrefix := strings.HasPrefix(name.Local, "get") || strings.HasPrefix(name.Local, "quota")
+	return name.Space == davSpace && (byPrefix || slices.Contains([]string{"resourcetype", "displayname", "creationdate", "lockdiscovery", "supportedlock"}, name.Local))
 }
 
 func (q *request) storedProperties(ino uint64) (properties, error) {

@@ -20,7 +20,8 @@ import (
 // crosses reports whether the request copies or moves to another file system.
 func (q *request) crosses() bool {
 	to := request{name: q.to.name}
-	return (q.r.Method == "COPY" || q.r.Method == "MOVE") && q.to.err == nil && to.medium() != q.medium()
+	hasDestination := q.r.Method == "COPY" || q.r.Method == "MOVE"
+	return hasDestination && q.to.err == nil && to.medium() != q.medium()
 }
 
 // serveAcross answers a request that crosses file systems.

@@ -177,7 +177,9 @@ func (c *conn) openParts(p plan, again func()) bool {
 		}
 		x.o = s.known(c.user, x.name)
 		lookedUp := slices.Contains(m.opened, x.name)
-		if x.o == nil || x.o.DB == s.empty && (x.writes || !lookedUp) || x.o.VersionOf != 0 && !lookedUp {
+		missing, version := x.o != nil && x.o.DB == s.empty, x.o != nil && x.o.VersionOf != 0
+		mustCreate, mayBeStale := missing && x.writes, (missing || version) && !lookedUp
+		if x.o == nil || mustCreate || mayBeStale {
 			m.opened, m.opens = append(m.opened, x.name), m.opens+1
 			if m.opens > maxOpens {
 				c.refuseMulti(atoll.ErrUnavailable)
@@ -343,7 +345,10 @@ func (c *conn) runUnit(p plan, changed *part, list []queued) bool {
 		for _, q := range list {
 			if q.cmd.subscribes() {
 				m.postponed = append(m.postponed, postponed{q, len(c.out) - from})
-			} else if c.runQueued(p, changed, q); m.abort != nil {
+				continue
+			}
+			c.runQueued(p, changed, q)
+			if m.abort != nil {
 				return m.abort
 			}
 		}

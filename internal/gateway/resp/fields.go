@@ -261,6 +261,7 @@ func (c *conn) hsetexArgs(tx *db.Tx, a [][]byte) (o hsetexArgs) {
 	for i := 2; i < len(a); i++ {
 		word, last := a[i], i == len(a)-1
 		form, keep := timeOption(word), is(word, "keepttl")
+		hasExpiryOption := o.at != 0 || o.keep
 		switch {
 		case is(word, "fields"):
 			var n int64
@@ -275,7 +276,7 @@ func (c *conn) hsetexArgs(tx *db.Tx, a [][]byte) (o hsetexArgs) {
 				o.pairs = a[i+2:]
 			}
 			return o
-		case (form != noTime || keep) && (o.at != 0 || o.keep):
+		case (form != noTime || keep) && hasExpiryOption:
 			c.fail("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified")
 			return o
 		case keep:
@@ -305,7 +306,8 @@ func (c *conn) hsetexArgs(tx *db.Tx, a [][]byte) (o hsetexArgs) {
 
 func (c *conn) hsetex(tx *db.Tx, a [][]byte) {
 	o := c.hsetexArgs(tx, a)
-	if o.pairs == nil || !c.succeeded(tx.CheckKind(db.Hash, a[1])) || o.at != 0 && !c.succeeded(tx.MayExpireFields()) {
+	valid := o.pairs != nil && c.succeeded(tx.CheckKind(db.Hash, a[1]))
+	if !valid || o.at != 0 && !c.succeeded(tx.MayExpireFields()) {
 		return
 	}
 	for i := 0; (o.fnx || o.fxx) && i < len(o.pairs); i += 2 {

@@ -69,7 +69,8 @@ func (c *conn) pins(d *db.DB) bool {
 	if c.away && c.last == "sync" || slices.ContainsFunc(c.watched, func(w watch) bool { return w.db == d }) {
 		return true
 	}
-	if c.long.going == nil && c.long.coming == nil && !(c.away && (c.long.came != nil || c.last == "migrate")) {
+	awayWithValue := c.away && (c.long.came != nil || c.last == "migrate")
+	if c.long.going == nil && c.long.coming == nil && !awayWithValue {
 		return false
 	}
 	o := c.l.s.known(c.user, c.dbName)

@@ -59,7 +59,10 @@ func infoSections() []infoSection {
 func (c *conn) info(_ *db.Tx, a [][]byte) {
 	asked := func(name string) bool { return slices.ContainsFunc(a[1:], func(p []byte) bool { return is(p, name) }) }
 	all, usual, primary := asked("all") || asked("everything"), len(a) == 1 || asked("default"), c.relayed && asked(primarySection)
-	sections := slices.DeleteFunc(infoSections(), func(sec infoSection) bool { return !all && !asked(sec.name) && (!usual || sec.optional) })
+	sections := slices.DeleteFunc(infoSections(), func(sec infoSection) bool {
+		byDefault := usual && !sec.optional
+		return !all && !byDefault && !asked(sec.name)
+	})
 	answer := func(v *survey) {
 		var parts []string
 		for _, sec := range sections {
@@ -141,8 +144,11 @@ func (c *conn) inquiry(name string) func(context.Context) report {
 	found := &opening{done: make(chan struct{})}
 	if o := s.known(c.user, name); o == nil || o.DB == s.empty {
 		found = s.startPeek(c.user, name)
-	} else if close(found.done); !c.l.jobs.holds(o.DB) {
-		found.db = o.DB
+	} else {
+		close(found.done)
+		if !c.l.jobs.holds(o.DB) {
+			found.db = o.DB
+		}
 	}
 	return func(ctx context.Context) report {
 		var there *Elsewhere

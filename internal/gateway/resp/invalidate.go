@@ -184,7 +184,9 @@ func (t *tracker) afterCommands(d *db.DB) {
 
 // remember notes the keys that a command is about to read. c is the client, or its script.
 func (t *tracker) remember(c *conn, cmd *command, tx *db.Tx, a [][]byte) {
-	if t.ended || t.broadcast || t.optIn && !t.caching || t.optOut && t.caching || cmd.name == "watch" || runsLua(cmd) {
+	notOptedIn := t.optIn && !t.caching
+	optedOut := t.optOut && t.caching
+	if t.ended || t.broadcast || notOptedIn || optedOut || cmd.name == "watch" || runsLua(cmd) {
 		return
 	}
 	all, d := &c.l.tracking, c.db.DB
@@ -351,12 +353,16 @@ func (t *tracker) push() {
 	}
 	owed := to.away && !to.in || to.partlyAnswered() // Replies that were made before may still be added.
 	early := owed && to.away && to.takesPushes && to.used[0] == nil && len(to.owes) == 0
-	if !to.closed && (to.long.going != nil || owed && !early) {
+	mustWait := to.long.going != nil || owed && !early
+	if !to.closed && mustWait {
 		return
 	}
-	overtakes := (early || c.waitsRemotely()) && c.far != nil && c.far.reads
+	readsRemotely := c.far != nil && c.far.reads
+	overtakes := (early || c.waitsRemotely()) && readsRemotely
 	if to != c {
-		overtakes = !c.closed && (c.away || c.partlyAnswered() || c.waitsRemotely()) && (c.far == nil || c.far.reads || len(c.out) > c.sent)
+		awaitsReplies := c.away || c.partlyAnswered() || c.waitsRemotely()
+		mayHaveRead := c.far == nil || c.far.reads || len(c.out) > c.sent
+		overtakes = !c.closed && awaitsReplies && mayHaveRead
 	}
 	if overtakes {
 		t.ahead.merge(p)
@@ -384,7 +390,9 @@ func (t *tracker) push() {
 
 // send adds invalidations to the output of a connection, and reports whether that takes them.
 func (t *tracker) send(to *conn, p invalidations) bool {
-	if to.proto == 2 && !to.relayed && (t.broken || t.target == nil || to.subs.count() == 0) || !to.hear() {
+	needsChannel := to.proto == 2 && !to.relayed
+	hasChannel := !t.broken && t.target != nil && to.subs.count() > 0
+	if needsChannel && !hasChannel || !to.hear() {
 		return false
 	}
 	switch keys := slices.Sorted(maps.Keys(p.keys)); {

@@ -184,7 +184,9 @@ func (m *machine) commandArgs(s *lua.State) (a [][]byte, problem string) {
 	for i := 1; i <= n; i++ {
 		if text, ok := s.Arg(i).AsString(); ok {
 			size += len(text)
-		} else if size += numberBytes; s.Arg(i).Type() != lua.TypeNumber {
+		} else if s.Arg(i).Type() == lua.TypeNumber {
+			size += numberBytes
+		} else {
 			return nil, "Lua redis lib command arguments must be strings or integers"
 		}
 	}
@@ -235,7 +237,7 @@ func (m *machine) command(s *lua.State) lua.Value {
 		return luaError(s, "ERR redis.call and redis.pcall can only be called inside a function")
 	case cmd == nil || cmd.lacksSubcommand(a):
 		return luaError(s, "ERR Unknown Redis command called from script")
-	case cmd.arity > 0 && len(a) != cmd.arity || len(a) < -cmd.arity || cmd.subcommandProblem(a) != "":
+	case wrongArity(cmd.arity, len(a)) || cmd.subcommandProblem(a) != "":
 		return luaError(s, "ERR Wrong number of args calling Redis command from script")
 	case !allowedInScripts(cmd):
 		return luaError(s, "ERR This Redis command is not allowed from script")
@@ -248,7 +250,10 @@ func (m *machine) command(s *lua.State) lua.Value {
 	}
 	c := r.client
 	c.out, c.cut, c.last = c.out[:0], false, cmd.name
-	if need := cmd.demand(a); need != reads && !c.db.DB.Prepared() || need >= grows && !r.began && c.db.DB.Full() {
+	need := cmd.demand(a)
+	unprepared := need != reads && !c.db.DB.Prepared()
+	beginsByGrowing := need >= grows && !r.began
+	if unprepared || beginsByGrowing && c.db.DB.Full() {
 		c.err(atoll.ErrNoSpace) // redis.pcall can catch this error.
 	} else {
 		r.grew, r.began = r.grew || need >= grows, r.began || need != reads

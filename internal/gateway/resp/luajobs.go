@@ -236,8 +236,11 @@ func (j *job) answer(then func()) {
 	c := j.c
 	if len(c.out) == 0 && len(j.out) > readSize {
 		c.out = j.out
-	} else if c.out = append(c.out, j.out...); cap(j.out) <= readSize && c.l.jobs.idle != nil {
-		c.l.jobs.idle.out = j.out[:0]
+	} else {
+		c.out = append(c.out, j.out...)
+		if cap(j.out) <= readSize && c.l.jobs.idle != nil {
+			c.l.jobs.idle.out = j.out[:0]
+		}
 	}
 	if then != nil {
 		then()
@@ -319,7 +322,8 @@ func (l *loop) endJobs() {
 
 // isKill reports whether a request is SCRIPT KILL or FUNCTION KILL.
 func isKill(cmd *command, a [][]byte) bool {
-	return len(a) == 2 && (cmd.name == "script" || cmd.name == "function") && is(a[1], "kill")
+	mayBeKill := len(a) == 2 && (cmd.name == "script" || cmd.name == "function")
+	return mayBeKill && is(a[1], "kill")
 }
 
 const msgNotBusy = "NOTBUSY No scripts in execution right now."

@@ -88,7 +88,8 @@ func (c *conn) reserveInput() bool {
 // can produce large output wait; the rest, such as PING and CLIENT KILL, do not.
 func (c *conn) runsInOverrun(name []byte) bool {
 	cmd := c.l.s.find(name)
-	if cmd == nil || cmd.flags&(read|write) == 0 && cmd.name != "exec" && cmd.name != "publish" && cmd.name != "spublish" {
+	smallOutput := cmd != nil && cmd.flags&(read|write) == 0 && cmd.name != "exec" && cmd.name != "publish" && cmd.name != "spublish"
+	if cmd == nil || smallOutput {
 		return true
 	}
 	c.mem.overrun = false
@@ -253,8 +254,11 @@ func (l *loop) evictStalled(share *budget.Share) {
 			c.close()
 		} else if !overrun || len(c.out) <= uncountedBytes {
 			m.overruns = 0
-		} else if m.overruns++; m.overruns > maxStallSeconds && (largest == nil || len(c.out) > len(largest.out)) {
-			largest = c
+		} else {
+			m.overruns++
+			if m.overruns > maxStallSeconds && (largest == nil || len(c.out) > len(largest.out)) {
+				largest = c
+			}
 		}
 	}
 	if largest != nil && share.Overrun() {

@@ -40,7 +40,8 @@ func allowedToMonitors(cmd *command) bool {
 // show sends a request to the monitors. As in Redis, those for administration stay hidden; some have passwords.
 // Requests from other servers' links and INFO surveys are hidden too.
 func (c *conn) show(cmd *command, a [][]byte) {
-	if cmd.flags&admin != 0 || c.link || c.monitoring || c.relayed && (cmd.name == "info" || cmd.name == "ping") {
+	probe := c.relayed && (cmd.name == "info" || cmd.name == "ping")
+	if cmd.flags&admin != 0 || c.link || c.monitoring || probe {
 		return
 	}
 	var line string
@@ -93,7 +94,10 @@ func (c *conn) monitorLine(cmd *command, a [][]byte) string {
 
 // isSecret reports whether an argument may be a password, be the request well formed or not.
 func isSecret(cmd *command, i int) bool {
-	return cmd.name == "auth" && i > 0 || (cmd.name == "hello" || cmd.name == "acl") && i > 1
+	if cmd.name == "auth" {
+		return i > 0
+	}
+	return (cmd.name == "hello" || cmd.name == "acl") && i > 1
 }
 
 // appendQuoted adds an argument in quotes, with the escapes that redis-cli reads.

@@ -20,7 +20,9 @@ func (q queued) runsAtGateway() bool { return !q.runsAtPrimary() || q.runsAtBoth
 
 // runsAtBoth reports whether a command matters to those after it, and after the transaction.
 func (q queued) runsAtBoth() bool {
-	return q.cmd.name == "select" || q.cmd.name == "script" && is(q.a[1], "load") || q.cmd.name == "client" && is(q.a[1], "caching")
+	loadsScript := q.cmd.name == "script" && is(q.a[1], "load")
+	setsCaching := q.cmd.name == "client" && is(q.a[1], "caching")
+	return q.cmd.name == "select" || loadsScript || setsCaching
 }
 
 // refuseSplit ends a transaction if one of its other databases cannot be opened here. If that is

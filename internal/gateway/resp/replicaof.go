@@ -42,7 +42,8 @@ func (all *followers) find(user, name string, d *db.DB) *follower {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	for _, f := range all.list {
-		if f.user == user && f.name == name || d != nil && f.status().db == d {
+		sameName := f.user == user && f.name == name
+		if sameName || d != nil && f.status().db == d {
 			return f
 		}
 	}

@@ -22,7 +22,8 @@ func (l *loop) mayEnd() bool {
 		return false
 	}
 	for _, c := range l.conns {
-		if (c.away || c.waitsRemotely() || c.sent < len(c.out)) && l.stopPatience > 0 {
+		owesReplies := c.away || c.waitsRemotely() || c.sent < len(c.out)
+		if owesReplies && l.stopPatience > 0 {
 			return false
 		}
 	}

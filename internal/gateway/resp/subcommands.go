@@ -13,6 +13,9 @@ var subcommandArity = map[string]int{
 	"object|encoding": 3, "object|freq": 3, "object|help": 2, "object|idletime": 3, "object|refcount": 3,
 }
 
+// wrongArity reports whether a request of n words violates an arity. A negative arity is a minimum.
+func wrongArity(arity, n int) bool { return arity > 0 && n != arity || n < -arity }
+
 // lacksSubcommand reports whether a request of the right arity names an unknown subcommand.
 func (cmd *command) lacksSubcommand(a [][]byte) bool {
 	return cmd.subcommands != nil && len(a) > 1 && subcommandArity[cmd.name+"|help"] != 0 && cmd.subcommand(a[1]) == nil
@@ -27,7 +30,7 @@ func (cmd *command) subcommandProblem(a [][]byte) string {
 		return fmt.Sprintf("ERR unknown subcommand '%.128s'. Try %s HELP.", a[1], strings.ToUpper(cmd.name))
 	}
 	if sub := cmd.subcommand(a[1]); sub != nil {
-		if arity := subcommandArity[sub.name]; arity > 0 && len(a) != arity || len(a) < -arity {
+		if wrongArity(subcommandArity[sub.name], len(a)) {
 			return "ERR wrong number of arguments for '" + sub.name + "' command"
 		}
 	}

@@ -161,7 +161,7 @@ func (o *trackingOptions) problem(old *trackingOptions) string {
 		return "OPTIN and OPTOUT are not compatible with BCAST"
 	case o.optIn && o.optOut:
 		return "You can't specify both OPTIN mode and OPTOUT mode"
-	case o.optIn && old.optOut || o.optOut && old.optIn:
+	case o.optIn && old.optOut, o.optOut && old.optIn:
 		return "You can't switch OPTIN/OPTOUT mode" + first
 	case len(all) > maxPrefixes || size > maxPrefixBytes:
 		return fmt.Sprintf("a client can track %d prefixes, of %d KiB together", maxPrefixes, maxPrefixBytes>>10)
@@ -268,7 +268,8 @@ func (c *conn) keepTracking() {
 		c.leaveFar()
 	}
 	as := alias{c.user, c.dbName}
-	if t.on != nil && (t.as.user != as.user || t.broadcast && t.as != as) {
+	switched := t.as.user != as.user || t.broadcast && t.as != as
+	if t.on != nil && switched {
 		t.lose()
 	}
 	if !t.broadcast || t.on != nil || c.far != nil || c.l.now.Before(t.attachAt) {

@@ -61,7 +61,7 @@ func (q *request) permit(b Bucket, s scope, writes bool, subject string) error {
 		return accessDenied("The access key is read-only.")
 	case writes && b.Version != "":
 		return accessDenied("Versions are read-only.")
-	case s == rulesScope && k.Bucket != "" && (writes || k.Prefix != ""):
+	case s == rulesScope && k.limitedToObjects(writes):
 		return accessDenied("The access key is limited to objects, and does not cover the bucket itself.")
 	case (s == objectScope || s == listScope) && !strings.HasPrefix(subject, k.Prefix):
 		return accessDenied("The access key is limited to the prefix %s.", k.Prefix)
@@ -83,6 +83,9 @@ func (q *request) mayUse(b Bucket, write bool) bool {
 	return true
 }
 
+// limitedToObjects reports whether the key's limit forbids it to read, or to write, a bucket's rules.
+func (k *Key) limitedToObjects(writes bool) bool { return k.Bucket != "" && (writes || k.Prefix != "") }
+
 // covers reports whether a bucket is within the key's limit.
 func (k *Key) covers(b Bucket) bool {
 	return k.Bucket == "" || k.Bucket == b.address() && k.BucketOwner == b.Owner
@@ -93,7 +96,8 @@ func (k *Key) covers(b Bucket) bool {
 func (b Bucket) isPublic(s scope, subject string) bool {
 	for _, g := range b.Rules.Public {
 		covers := subject == g.Prefix || !g.Exact && strings.HasPrefix(subject, g.Prefix)
-		if b.Version == "" && (s == presentScope || covers && g.List == (s == listScope)) {
+		allows := covers && g.List == (s == listScope)
+		if b.Version == "" && (s == presentScope || allows) {
 			return true
 		}
 	}

@@ -79,7 +79,8 @@ func (q *request) completed(stated []statedPart) (object, error) {
 	if err == nil {
 		q.store.release(o.Ino)
 	}
-	if err == errNoSuchKey || err == nil && (o.upload == "" || o.upload != q.query.Get("uploadId") || o.etag != multipartETag(stated)) {
+	ofThisUpload := o.upload != "" && o.upload == q.query.Get("uploadId") && o.etag == multipartETag(stated)
+	if err == errNoSuchKey || err == nil && !ofThisUpload {
 		err = errNoSuchUpload
 	}
 	return o, err
@@ -184,7 +185,9 @@ func (q *request) wholeChecksum(c checksum, parts []object) (checksum, error) {
 	if c.algorithm == "" && stated.algorithm.polynomial() != 0 && form != composite { // The parts may have had checksums anyway.
 		c = stated
 	}
-	if stated.algorithm != "" && stated.algorithm != c.algorithm || form != "" && c.form != "" && form != c.form {
+	otherAlgorithm := stated.algorithm != "" && stated.algorithm != c.algorithm
+	otherForm := form != "" && c.form != "" && form != c.form
+	if otherAlgorithm || otherForm {
 		return c, invalidRequest("The checksum is not of the algorithm and type with which the upload was created.")
 	}
 	if c.algorithm == "" {

@@ -38,7 +38,9 @@ func (c condition) allowWrite(p path, old *fs.Object) error {
 		return nil
 	}
 	o, err := newObject(*old)
-	if err == nil && (c.match != "" && !matches(c.match, o.etag) || c.noneMatch != "" && matches(c.noneMatch, o.etag)) {
+	failsMatch := c.match != "" && !matches(c.match, o.etag)
+	failsNoneMatch := c.noneMatch != "" && matches(c.noneMatch, o.etag)
+	if err == nil && (failsMatch || failsNoneMatch) {
 		err = errPrecondition
 	}
 	return err

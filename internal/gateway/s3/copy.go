@@ -169,7 +169,8 @@ func (q *request) copyObject() (err error) {
 		l.tags = src.tags
 	}
 	var o object
-	if src.shares && src.size > 0 && (a == "" || a == src.checksum.algorithm) {
+	keepsChecksum := a == "" || a == src.checksum.algorithm
+	if src.shares && src.size > 0 && keepsChecksum {
 		o, err = q.storeObject(l, func(ino uint64) (digests, error) { return src.digests, q.share(src.object, ino, 0) })
 	} else {
 		content := newPayload(src, src.size, src.size)

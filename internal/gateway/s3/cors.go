@@ -59,8 +59,11 @@ func matchesAny(patterns []string, text string) bool {
 	text = strings.ToLower(text)
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
 		before, after, wild := strings.Cut(strings.ToLower(pattern), "*")
+		if !wild {
+			return text == before
+		}
 		rest, ok := strings.CutPrefix(text, before)
-		return ok && (rest == "" && !wild || wild && strings.HasSuffix(rest, after))
+		return ok && strings.HasSuffix(rest, after)
 	})
 }
 

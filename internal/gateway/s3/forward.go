@@ -72,7 +72,8 @@ func (q *request) askPrimary(takeLocations bool) error {
 	}
 	resp, err := q.visit.Primary.RoundTrip(out)
 	if err != nil {
-		q.committed = q.op.writes && connected.Load() && (q.body.passedOn() || q.form != nil && !q.body.rewind())
+		mayHaveBody := func() bool { return q.body.passedOn() || q.form != nil && !q.body.rewind() }
+		q.committed = q.op.writes && connected.Load() && mayHaveBody()
 		return fmt.Errorf("forward to the bucket's primary: %v: %w", err, atoll.ErrUnreachable)
 	}
 	defer resp.Body.Close()

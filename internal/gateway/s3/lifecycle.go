@@ -63,7 +63,8 @@ func (r *lifecycleRule) check() error {
 		if err := f.Other.refuse(where); err != nil {
 			return err
 		}
-		if depth > 1 || r.Abort != nil && (len(f.Tags) > 0 || f.Larger != nil || f.Smaller != nil) {
+		beyondPrefix := len(f.Tags) > 0 || f.Larger != nil || f.Smaller != nil
+		if depth > 1 || r.Abort != nil && beyondPrefix {
 			return invalidRequest("And cannot be nested, and a rule for uploads can filter only by prefix.")
 		}
 	}
@@ -90,7 +91,9 @@ func (r *lifecycleRule) covers(key string, o object) bool {
 	hasPrefix := func(prefix *string) bool { return prefix == nil || strings.HasPrefix(key, *prefix) }
 	ok := r.Status == "Enabled" && hasPrefix(r.Prefix)
 	for f := r.Filter; ok && f != nil; f = f.And {
-		ok = hasPrefix(f.Prefix) && (f.Larger == nil || o.Size > *f.Larger) && (f.Smaller == nil || o.Size < *f.Smaller) &&
+		largeEnough := f.Larger == nil || o.Size > *f.Larger
+		smallEnough := f.Smaller == nil || o.Size < *f.Smaller
+		ok = hasPrefix(f.Prefix) && largeEnough && smallEnough &&
 			!slices.ContainsFunc(f.Tags, func(t pair) bool { return !slices.Contains(o.tags, t) })
 	}
 	return ok

@@ -127,7 +127,8 @@ func (s statement) grants(action, resource, bucket string) ([]grant, error) {
 func (s statement) listGrants() (grants []grant, err error) {
 	for operator, keys := range s.Condition {
 		var prefixes oneOrMore[string]
-		if len(s.Condition) > 1 || len(keys) != 1 || operator != "StringEquals" && operator != "StringLike" || json.Unmarshal(keys["s3:prefix"], &prefixes) != nil {
+		otherOperator := operator != "StringEquals" && operator != "StringLike"
+		if len(s.Condition) > 1 || len(keys) != 1 || otherOperator || json.Unmarshal(keys["s3:prefix"], &prefixes) != nil {
 			return nil, notImplemented("conditions other than one StringEquals or StringLike on s3:prefix")
 		}
 		for _, prefix := range prefixes {

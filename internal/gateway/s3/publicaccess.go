@@ -22,7 +22,8 @@ func (r *Rules) block() accessBlock {
 
 // allowsPublicObjects reports whether the owner lets the ACL public-read make single objects public.
 func (r *Rules) allowsPublicObjects() bool {
-	return (r.PublicACL || r.Block != nil) && !r.block().BlockACLs && !r.block().IgnoreACLs
+	optedIn := r.PublicACL || r.Block != nil
+	return optedIn && !r.block().BlockACLs && !r.block().IgnoreACLs
 }
 
 // policyGrants returns what the policy allows, whether or not that is in effect.

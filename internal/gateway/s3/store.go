@@ -64,7 +64,8 @@ func unixTime(nanoseconds int64) time.Time { return time.Unix(0, nanoseconds).Tr
 // isKey reports whether an inode is an object. A directory is one if it was put as a key, or if
 // someone made it on purpose and it would otherwise not show.
 func isKey(o *fs.Object) bool {
-	return o.IsRegular() || o.IsDir() && (o.Label != "" || !o.Implicit && o.Entries == 0)
+	dirShows := o.Label != "" || !o.Implicit && o.Entries == 0
+	return o.IsRegular() || o.IsDir() && dirShows
 }
 
 // isReserved reports whether a name in the root is out of S3's reach.

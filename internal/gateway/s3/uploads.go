@@ -323,7 +323,8 @@ func (s store) firstUploads(l listing, afterID string) (list []listedUpload, err
 		if group := l.commonPrefix(u.key); group != "" {
 			u = listedUpload{key: group}
 		}
-		if u.key > l.after || u.key == l.after && afterID != "" && u.id > afterID {
+		laterOfSameKey := u.key == l.after && afterID != "" && u.id > afterID
+		if u.key > l.after || laterOfSameKey {
 			list = append(list, u)
 			if len(list) > 2*maxPage {
 				keepFirst()

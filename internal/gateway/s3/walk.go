@@ -135,7 +135,8 @@ func (w *walker) trash(e fs.SortedEntry) error {
 // current returns what an entry stands for now. An object that was replaced since its name was read must not go missing.
 func (s store) current(dir uint64, e fs.SortedEntry) (fs.Object, error) {
 	o, err := s.Object(e.Ino)
-	if err == nil && o.Nlink > 0 || err != nil && !missing(err) {
+	linked, failed := err == nil && o.Nlink > 0, err != nil && !missing(err)
+	if linked || failed {
 		return o, err
 	}
 	name, isDir := strings.CutSuffix(e.Name, "/")
