@@ -32,19 +32,6 @@ func (q *request) authorize() error {
 	return err
 }
 
-// getIfReadable answers GET and HEAD. A client that may only list the key learns that it is missing, and nothing else.
-func (q *request) getIfReadable() error {
-	if q.unreadable == nil {
-		return q.getObject()
-	}
-	o, err := q.store.findKey(q.objectKey)
-	if err != nil {
-		return err
-	}
-	q.store.release(o.Ino)
-	return q.unreadable
-}
-
 // permit returns nil if the request's key may act on subject, which is an object's key or the prefix of a listing.
 func (q *request) permit(b Bucket, s scope, writes bool, subject string) error {
 	k := q.key

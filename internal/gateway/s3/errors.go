@@ -58,7 +58,7 @@ var (
 
 // describe returns the answer for any error.
 func describe(err error) *apiError {
-	if e := (*apiError)(nil); errors.As(err, &e) {
+	if e, ok := errors.AsType[*apiError](err); ok {
 		return e
 	}
 	e := &apiError{500, "InternalError", "The request failed; the server's log has the cause."}

@@ -203,7 +203,7 @@ func (q *request) try() (err error) {
 	}
 	q.store = store{q.visit.Files}
 	err = q.op.do(q)
-	if refusal := (*apiError)(nil); errors.As(err, &refusal) && q.op.name != "DeleteBucket" {
+	if _, ok := errors.AsType[*apiError](err); ok && q.op.name != "DeleteBucket" {
 		if err := q.store.SyncObjects(); err != nil { // The refusal may rest on another request's change (OB2).
 			return err
 		}

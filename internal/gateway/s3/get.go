@@ -83,13 +83,20 @@ func (q *request) wantedSpan(o object) (s span, partial bool, err error) {
 	return s, s.size > 0, err
 }
 
-// getObject answers GET and HEAD.
+// getObject answers GET and HEAD. It sends the very file whose ACL it has seen.
+// A client that may only list the key learns that it is missing, and nothing else.
 func (q *request) getObject() error {
 	o, err := q.store.findKey(q.objectKey)
+	if err == errNoSuchKey && q.unreadable != nil && !q.bucket.isPublic(listScope, q.objectKey) {
+		return q.unreadable
+	}
 	if err != nil {
 		return err
 	}
 	defer q.store.release(o.Ino)
+	if q.unreadable != nil && !q.bucket.isPublicByACL(o) {
+		return q.unreadable
+	}
 	return q.sendObject(o)
 }
 

@@ -3,8 +3,6 @@ package s3
 import (
 	"net/http"
 	"slices"
-
-	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
 // A public object has X-Amz-Acl among the headers of its label. That counts only while the bucket's rules allow it, so
@@ -53,7 +51,7 @@ func PrivateLabel(text string) string {
 	return l.encode()
 }
 
-// authorizeWithACLs is authorize, except that it leaves a refused read to getIfPublic if the object's ACL may allow it.
+// authorizeWithACLs is authorize, except that it leaves a refused read to getObject if the object's ACL may allow it.
 func (q *request) authorizeWithACLs() error {
 	err := q.authorize()
 	if err == nil && q.op.scope == objectScope && q.op.writes {
@@ -68,25 +66,6 @@ func (q *request) authorizeWithACLs() error {
 	}
 	q.unreadable = err
 	return nil
-}
-
-// getIfPublic answers GET and HEAD. It sends the very file whose ACL it has seen.
-func (q *request) getIfPublic() error {
-	if q.unreadable == nil || !q.bucket.allowsPublicObjects() {
-		return q.getIfReadable()
-	}
-	o, err := q.store.findKey(q.objectKey)
-	if err == errNoSuchKey && !q.bucket.isPublic(listScope, q.objectKey) {
-		return q.unreadable
-	}
-	if err != nil {
-		return err
-	}
-	defer q.store.release(o.Ino)
-	if !q.bucket.isPublicByACL(o) {
-		return q.unreadable
-	}
-	return q.sendObject(o)
 }
 
 func (q *request) getObjectACL() error {
@@ -106,35 +85,5 @@ func (q *request) putObjectACL() error {
 	if err := q.checkObjectACL(acl); err != nil {
 		return err
 	}
-	for range maxRaces {
-		err := q.setObjectACL(acl)
-		if missing(err) { // The object was replaced or deleted meanwhile.
-			continue
-		}
-		if err == nil {
-			err = q.store.SyncObjects()
-		}
-		if err != nil {
-			return err
-		}
-		return q.finish(http.StatusOK)
-	}
-	return errContended
-}
-
-func (q *request) setObjectACL(acl string) error {
-	o, err := q.store.findKey(q.objectKey)
-	if err != nil {
-		return err
-	}
-	defer q.store.release(o.Ino)
-	q.committed = true
-	return q.store.Relabel(o.Ino, acl == aclPublic, func(now fs.Object) (string, error) {
-		if !isKey(&now) {
-			return "", fs.ErrStale
-		}
-		l, err := decodeLabel(now.Label)
-		l.headers = q.bucket.withACL(l.headers, acl)
-		return l.encode(), err
-	})
+	return q.relabel(http.StatusOK, acl == aclPublic, func(l *label) { l.headers = q.bucket.withACL(l.headers, acl) })
 }

@@ -54,9 +54,9 @@ func operationFor(r route) *operation {
 	public := func(op *operation) *operation { op.public = true; return op }
 	switch r {
 	case route{get, true, ""}, route{get, true, "partNumber"}:
-		return public(onFiles("GetObject", objectScope, (*request).getIfPublic))
+		return public(onFiles("GetObject", objectScope, (*request).getObject))
 	case route{head, true, ""}, route{head, true, "partNumber"}:
-		return public(onFiles("HeadObject", objectScope, (*request).getIfPublic))
+		return public(onFiles("HeadObject", objectScope, (*request).getObject))
 	case route{get, true, "attributes"}:
 		return onFiles("GetObjectAttributes", objectScope, (*request).getAttributes)
 	case route{put, true, ""}:

@@ -178,6 +178,17 @@ func (s store) findKey(key string) (object, error) {
 
 func (s store) release(ino uint64) { s.Forget(ino, 1) }
 
+// synced returns the object that a change has stored, once that is durable. err is the result of the change.
+func (s store) synced(o fs.Object, err error) (object, error) {
+	if err == nil {
+		err = s.SyncObjects()
+	}
+	if err != nil {
+		return object{}, err
+	}
+	return newObject(o)
+}
+
 // makeDirs returns the directory of a path, and makes what is missing of it. Each new one belongs to the owner of its parent.
 func (s store) makeDirs(names []string) (uint64, error) {
 	dirs, err := s.descend(names)
@@ -335,13 +346,7 @@ func (s store) publish(ctx context.Context, ino uint64, p path, l label, c condi
 		}
 		return fs.ErrStale // The name is free now.
 	})
-	if err == nil {
-		err = s.SyncObjects()
-	}
-	if err != nil {
-		return object{}, err
-	}
-	return newObject(o)
+	return s.synced(o, err)
 }
 
 // partsDir returns the directory of an upload, or 0 if it finds none.
@@ -370,13 +375,7 @@ func (s store) putDir(p path, l label, c condition) (object, error) {
 			return o.Label, c.allowWrite(p, &old)
 		})
 	})
-	if err == nil {
-		err = s.SyncObjects()
-	}
-	if err != nil {
-		return object{}, err
-	}
-	return newObject(o)
+	return s.synced(o, err)
 }
 
 // remove deletes an object if it exists and allow agrees, and prunes its directories. It does not sync.

@@ -96,18 +96,23 @@ func (q *request) putObjectTags() error {
 func (q *request) deleteObjectTags() error { return q.setObjectTags(nil, http.StatusNoContent) }
 
 func (q *request) setObjectTags(tags []pair, status int) error {
+	return q.relabel(status, len(tags) > 0, func(l *label) { l.tags = tags })
+}
+
+// relabel changes the label of the request's object, and answers with status. grows says that the label may grow.
+func (q *request) relabel(status int, grows bool, change func(*label)) error {
 	for range maxRaces {
 		o, err := q.store.findKey(q.objectKey)
 		if err != nil {
 			return err
 		}
 		q.committed = true
-		err = q.store.Relabel(o.Ino, len(tags) > 0, func(now fs.Object) (string, error) {
+		err = q.store.Relabel(o.Ino, grows, func(now fs.Object) (string, error) {
 			if !isKey(&now) {
 				return "", fs.ErrStale
 			}
 			l, err := decodeLabel(now.Label)
-			l.tags = tags
+			change(&l)
 			return l.encode(), err
 		})
 		q.store.release(o.Ino)

@@ -153,13 +153,7 @@ func (q *request) storePart(content *payload) (_ object, err error) {
 	}
 	q.committed = true
 	part, err := q.store.Publish(q.ctx, file.Ino, text, fs.Target{Dir: upload.Ino, Name: partName(number), SkipTrash: true})
-	if err == nil {
-		err = q.store.SyncObjects()
-	}
-	if err != nil {
-		return object{}, err
-	}
-	return newObject(part)
+	return q.store.synced(part, err)
 }
 
 // claimUpload makes the caller the only one who may end an upload, until release.
