@@ -266,13 +266,11 @@ func claimSpare(ctx context.Context, claim *budget.Claim, n int64) error {
 
 // dropLossy reports whether a lossy import drops an item, and counts what it drops.
 func (im *importer) dropLossy(it *rdb.Item) (gone bool) {
-	switch {
-	case !im.o.Lossy:
-	case it.Kind == rdb.Idempotence:
+	gone = im.o.Lossy && it.Kind == rdb.Idempotence
+	if gone {
 		im.done.IdempotenceIDs += it.Number
-		return true
 	}
-	return false
+	return gone
 }
 
 // finish waits until all is durable, and counts it.

@@ -68,13 +68,8 @@ func (s *Server) newLinkSet(user string) *linkSet {
 		heard: map[string]bool{}, progress: make(chan struct{})}
 	changed := set.match()
 	s.l.wg.Go(func() {
-		for {
-			select {
-			case <-changed:
-				changed = set.match()
-			case <-ctx.Done():
-				return
-			}
+		for closedInTime(ctx, changed) {
+			changed = set.match()
 		}
 	})
 	return set
@@ -182,12 +177,7 @@ func (set *linkSet) await(version uint64) {
 		set.mu.Lock()
 		lacks, progress := set.lacks(version), set.progress
 		set.mu.Unlock()
-		if !lacks {
-			return
-		}
-		select {
-		case <-progress:
-		case <-ctx.Done():
+		if !lacks || !closedInTime(ctx, progress) {
 			return
 		}
 	}
@@ -248,13 +238,7 @@ func (set *linkSet) serve(ctx context.Context, l *link, f *far) error {
 // answering the last. A server of an older release refuses those of PUBSUB: it sends the messages,
 // but counts a link as one subscriber.
 func (set *linkSet) changes(l *link) (p []byte) {
-	add := func(a ...string) {
-		args := make([][]byte, len(a))
-		for i := range a {
-			args[i] = []byte(a[i])
-		}
-		p = appendRequest(p, args...)
-	}
+	add := func(a ...string) { p = appendRequest(p, words(a...)...) }
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	for t := range l.changed {
@@ -303,9 +287,7 @@ func (set *linkSet) receive(ctx context.Context, l *link, r *bufio.Reader) error
 			if !set.s.l.post(func() { set.s.deliver(set.user, list, gap); close(done) }) {
 				return io.EOF
 			}
-			select {
-			case <-done:
-			case <-ctx.Done():
+			if !closedInTime(ctx, done) {
 				return ctx.Err()
 			}
 		}

@@ -47,12 +47,9 @@ func (m *collector) Describe(out chan<- *prometheus.Desc) {
 func (m *collector) Collect(out chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(m.s.running, m.s.o.ScrapeTimeout)
 	defer cancel()
-	var list []prometheus.Metric
-	done := make(chan struct{})
-	if m.s.l.post(func() { list = m.read(); close(done) }) && closedInTime(ctx, done) {
-		for _, metric := range list {
-			out <- metric
-		}
+	list, _ := inLoop(ctx, m.s, m.read) // After an error the list is empty.
+	for _, metric := range list {
+		out <- metric
 	}
 }
 

@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -176,9 +177,7 @@ func (m *migration) restore(o *outbound, keys []migratedKey) (refused, err error
 			return refused, err
 		}
 		keys[i].arrived = err == nil
-		if refused == nil {
-			refused = err
-		}
+		refused = cmp.Or(refused, err)
 	}
 	return refused, nil
 }

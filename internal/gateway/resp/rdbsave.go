@@ -40,10 +40,12 @@ func Export(ctx context.Context, d *db.DB, o ExportOptions, out io.Writer, abort
 		w := rdb.NewWriter(out)
 		var timed bool
 		var libraries map[string]string
+		keys := s.Keys
 		if o.Lost == nil {
 			timed, libraries = s.FieldsExpire(), s.Libraries()
 		} else {
 			timed, libraries = salvageHeader(s, o.Lost)
+			keys = readableKeys(ctx, d, s, o.Lost)
 		}
 		if timed {
 			w.BeginTimed(o.ForValkey)
@@ -53,11 +55,7 @@ func Export(ctx context.Context, d *db.DB, o ExportOptions, out io.Writer, abort
 		for _, name := range slices.Sorted(maps.Keys(libraries)) {
 			w.Library([]byte(libraries[name]))
 		}
-		keys := s.Keys
-		if o.Lost != nil {
-			keys = readableKeys(ctx, d, s, o.Lost)
-		}
-		if done.Keys, err = saveSomeKeys(w, d, s, o.Number, keys); err == nil {
+		if done.Keys, err = saveKeys(w, d, s, o.Number, keys); err == nil {
 			err = w.End()
 		}
 		done.Libraries = int64(len(libraries))
@@ -66,15 +64,11 @@ func Export(ctx context.Context, d *db.DB, o ExportOptions, out io.Writer, abort
 	return done, err
 }
 
-// saveKeys writes all keys of a snapshot as the database with a number.
-func saveKeys(w *rdb.Writer, d *db.DB, s *db.Snapshot, number int64) (keys int64, err error) {
-	return saveSomeKeys(w, d, s, number, s.Keys)
-}
-
 // keyWalk calls a function for keys of a snapshot, as db.Snapshot.Keys does.
 type keyWalk = func(func(tx *db.Tx, kind db.Kind, name []byte) error) error
 
-func saveSomeKeys(w *rdb.Writer, d *db.DB, s *db.Snapshot, number int64, each keyWalk) (keys int64, err error) {
+// saveKeys writes the keys of a snapshot that each visits as the database with a number.
+func saveKeys(w *rdb.Writer, d *db.DB, s *db.Snapshot, number int64, each keyWalk) (keys int64, err error) {
 	err = each(func(tx *db.Tx, kind db.Kind, name []byte) error {
 		if s.Shared(kind, name) {
 			return fmt.Errorf("key %.200q has values of several types, and Redis allows one: %w", name, atoll.ErrUnsupported)

@@ -221,9 +221,7 @@ func (c *conn) describeInstance(name, addr, flags string, more ...string) {
 	host, port := c.reachable(addr)
 	fields := append([]string{"name", name, "ip", host, "port", port, "flags", flags}, more...)
 	c.mapping(len(fields) / 2)
-	for _, field := range fields {
-		c.text(field)
-	}
+	c.texts(fields...)
 }
 
 func (c *conn) answerPorts(args [][]byte) {
@@ -244,10 +242,7 @@ func (c *conn) answerPorts(args [][]byte) {
 
 // Ports calls Topology.Ports at the other server. The caller has authorized the user.
 func (e *Elsewhere) Ports(ctx context.Context, user string, names []string) ([]Port, error) {
-	request := [][]byte{[]byte("sentinel"), []byte(sentinelPorts)}
-	for _, name := range names {
-		request = append(request, []byte(name))
-	}
+	request := append(words("sentinel", sentinelPorts), words(names...)...)
 	reply, err := e.run(ctx, guest{User: user, DB: "db0", Proto: 2}, request)
 	if err != nil {
 		return nil, fmt.Errorf("ask for the ports of databases: %w", err)

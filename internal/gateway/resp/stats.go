@@ -2,6 +2,7 @@ package resp
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -291,9 +292,5 @@ var metricCodes = strings.Fields("ERR WRONGTYPE NOAUTH WRONGPASS NOPERM OOM TRYA
 func (t *totals) add(u *userStats) {
 	t.here.add(&u.here)
 	t.forwarded += u.forwarded.calls()
-	for code := range t.here.codes {
-		if !slices.Contains(metricCodes, code) {
-			delete(t.here.codes, code)
-		}
-	}
+	maps.DeleteFunc(t.here.codes, func(code string, _ int64) bool { return !slices.Contains(metricCodes, code) })
 }

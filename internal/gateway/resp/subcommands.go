@@ -29,10 +29,8 @@ func (cmd *command) subcommandProblem(a [][]byte) string {
 	if cmd.lacksSubcommand(a) {
 		return fmt.Sprintf("ERR unknown subcommand '%.128s'. Try %s HELP.", a[1], strings.ToUpper(cmd.name))
 	}
-	if sub := cmd.subcommand(a[1]); sub != nil {
-		if wrongArity(subcommandArity[sub.name], len(a)) {
-			return "ERR wrong number of arguments for '" + sub.name + "' command"
-		}
+	if sub := cmd.subcommand(a[1]); sub != nil && wrongArity(subcommandArity[sub.name], len(a)) {
+		return "ERR wrong number of arguments for '" + sub.name + "' command"
 	}
 	return ""
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -101,13 +102,9 @@ func (c *conn) answerSwap(reply string, err error) {
 
 // isTransient reports whether a retry may get past an error.
 func isTransient(err error) bool {
-	for _, kind := range []error{atoll.ErrBusy, atoll.ErrConflict, atoll.ErrFenced, atoll.ErrClosed, atoll.ErrUnavailable,
-		atoll.ErrUnreachable, atoll.ErrTimeout, context.DeadlineExceeded, context.Canceled} {
-		if errors.Is(err, kind) {
-			return true
-		}
-	}
-	return false
+	kinds := []error{atoll.ErrBusy, atoll.ErrConflict, atoll.ErrFenced, atoll.ErrClosed, atoll.ErrUnavailable,
+		atoll.ErrUnreachable, atoll.ErrTimeout, context.DeadlineExceeded, context.Canceled}
+	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
 // swap swaps two databases by their numbers, here or, unless the request was forwarded already, at

@@ -166,7 +166,7 @@ func (s *Server) section(ctx context.Context, abort func(), o opened, number int
 				return err
 			}
 		}
-		_, err := saveKeys(to.keys, o.DB, snap, number)
+		_, err := saveKeys(to.keys, o.DB, snap, number, snap.Keys)
 		return err
 	})
 }
