@@ -138,10 +138,7 @@ func (m *multistatus) WriteHeader(code int) {
 
 func (m *multistatus) Write(p []byte) (int, error) {
 	if m.begun && m.tree.err == nil {
-		m.tree.err = nethttp.NewResponseController(m.q.w).SetWriteDeadline(time.Now().Add(idle))
-		if m.tree.err == nil {
-			m.tree.err = m.q.sendBuffer(p)
-		}
+		_, m.tree.err = responseBody{m.q}.Write(p)
 	}
 	return len(p), m.tree.err
 }
