@@ -31,7 +31,9 @@ type terms struct {
 
 func (t terms) metBy(u catalog.User) bool {
 	sameUser := u.Name == t.name && u.Created.UnixNano() == t.created
-	return sameUser && (u.Admin || !t.admin) && (t.hash == "" || t.hash == u.Hash) && t.grantKeptBy(u)
+	keepsRole := u.Admin || !t.admin
+	keepsPassword := t.hash == "" || t.hash == u.Hash
+	return sameUser && keepsRole && keepsPassword && t.grantKeptBy(u)
 }
 
 func (t terms) grantKeptBy(u catalog.User) bool {

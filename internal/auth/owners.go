@@ -13,7 +13,8 @@ import (
 func (l *Service) Login(ctx context.Context, name, password string) (api.Caller, error) {
 	wrong := fmt.Errorf("user %q or its password is wrong: %w", name, atoll.ErrDenied)
 	u, err := l.cat.User(ctx, name)
-	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) || err == nil && u.Hash == "" {
+	noPassword := err == nil && u.Hash == ""
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) || noPassword {
 		return api.Caller{}, wrong
 	}
 	if err == nil {

@@ -62,7 +62,8 @@ func (p Principal) Anonymous() bool { return p.Name == "" && p.Dir == "" && !p.A
 // May is the rule of ownership: administrators may do everything, and other users may read, write
 // and manage what they own. Can adds the grants.
 func (p Principal) May(act Action, owner string) bool {
-	return p.Admin || act != Administer && !p.Viewer && p.Name != "" && p.Name == owner
+	owns := !p.Viewer && p.Name != "" && p.Name == owner
+	return p.Admin || owns && act != Administer
 }
 
 // Keeps reports whether a path lies in the principal's Dir.

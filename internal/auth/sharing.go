@@ -40,7 +40,8 @@ func (o Object) CoveredBy(g catalog.Grant) bool {
 		return o.ID != 0 && o.ID == g.Medium
 	}
 	rest, below := strings.CutPrefix(o.Path, g.Directory)
-	return below && (strings.HasPrefix(rest, "/") || rest == "" && o.ID == 0)
+	isDirectoryItself := rest == "" && o.ID == 0
+	return below && (strings.HasPrefix(rest, "/") || isDirectoryItself)
 }
 
 // Can is the rule of access: ownership allows what May says, any grant allows Read, and a write grant allows Write.
@@ -49,7 +50,8 @@ func (p Principal) Can(act Action, o Object) bool {
 		return true
 	}
 	g, found := p.grantFor(o)
-	return found && (act == Read || act == Write && g.Write)
+	allowed := act == Read || act == Write && g.Write
+	return found && allowed
 }
 
 // grantFor returns the strongest grant that covers an object.

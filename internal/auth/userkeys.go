@@ -20,7 +20,8 @@ func (l *Service) BindKeys(ctx context.Context, who api.Caller, v *atollv1.Volum
 	owns := FromCaller(who).May(Manage, v.Owner)
 	for i, address := range v.Urls {
 		at := strings.LastIndex(address, "@@") + len("@@")
-		if at < len("@@") || !IsKey(address[at:]) || owns && !l.allServersBindKeys() {
+		hasKey := at >= len("@@") && IsKey(address[at:])
+		if !hasKey || owns && !l.allServersBindKeys() {
 			continue
 		}
 		stamp, err := l.callersStamp(ctx, who)

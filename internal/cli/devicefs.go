@@ -65,7 +65,8 @@ func mountsOf(volume string) (at Attachment, list []deviceMount, err error) {
 	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 	for line := range strings.Lines(string(text)) {
 		w := strings.Fields(line)
-		if len(w) < 4 || w[0] != at.Device && !strings.HasPrefix(w[0], at.Device+"p") || !strings.HasPrefix(w[3], "rw") {
+		onDevice := len(w) >= 4 && (w[0] == at.Device || strings.HasPrefix(w[0], at.Device+"p"))
+		if !onDevice || !strings.HasPrefix(w[3], "rw") {
 			continue
 		}
 		if !slices.ContainsFunc(list, func(m deviceMount) bool { return m.source == w[0] }) {

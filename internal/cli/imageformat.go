@@ -209,7 +209,8 @@ func unusedPath(stem, ext string) string {
 // shellPath quotes a path so that programs take it for neither an option nor, as qemu-img and tar
 // do with a colon, a remote address.
 func shellPath(path string) string {
-	if path != "-" && !filepath.IsAbs(path) && (strings.HasPrefix(path, "-") || strings.Contains(path, ":")) {
+	ambiguous := strings.HasPrefix(path, "-") || strings.Contains(path, ":")
+	if path != "-" && !filepath.IsAbs(path) && ambiguous {
 		path = "./" + path
 	}
 	return shellQuote(path)

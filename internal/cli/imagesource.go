@@ -145,7 +145,8 @@ func (a *App) checkName(src Source, path string, overwrite bool) error {
 	case named.Container == diskimage.Raw:
 		misnamed, advice = found != named.Format, fmt.Sprintf("say which it is: --format %s or --format %s", named.Format, found)
 	case found.Container == diskimage.Raw:
-		misnamed = named.Container != "" || named.Driver != "" || found.Literal() && named != (diskimage.Name{})
+		namedAsImage := named.Container != "" || named.Driver != ""
+		misnamed = namedAsImage || found.Literal() && named != (diskimage.Name{})
 	}
 	switch {
 	case !misnamed || src.Size == 0:

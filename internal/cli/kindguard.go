@@ -28,7 +28,9 @@ const (
 // earlier releases name "atoll volume" commands for all kinds, so those refuse only what loses something.
 func (k kind) refusesOthers(cmd *cobra.Command, args []string, e effect) bool {
 	if k == kindVolume {
-		return e == removes || e == renames && flagIsSet(cmd, "replace") || e == rollsBack && flagIsSet(cmd, "discard")
+		replaces := e == renames && flagIsSet(cmd, "replace")
+		discards := e == rollsBack && flagIsSet(cmd, "discard")
+		return e == removes || replaces || discards
 	}
 	shows := len(args) == 1 && (cmd.Name() == "schedule" || cmd.Name() == "quota")
 	return e != harmless && !shows

@@ -84,7 +84,10 @@ func parseTime(text string, now time.Time, notSpan error) (time.Time, error) {
 			continue
 		}
 		// Go takes the name of a zone that it does not know for UTC.
-		if zone, offset := t.Zone(); t.Location() != now.Location() && offset == 0 && zone != "" && zone != "UTC" && zone != "GMT" || strings.HasPrefix(zone, "GMT") && zone != "GMT" {
+		zone, offset := t.Zone()
+		unknown := t.Location() != now.Location() && offset == 0 && zone != "" && zone != "UTC" && zone != "GMT"
+		shiftedGMT := strings.HasPrefix(zone, "GMT") && zone != "GMT"
+		if unknown || shiftedGMT {
 			return time.Time{}, client.Usagef("%q: the zone %s is ambiguous; write UTC or an offset such as +01:00", text, zone)
 		}
 		return t, nil

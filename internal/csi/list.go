@@ -71,8 +71,8 @@ func (c *controller) ListVolumes(ctx context.Context, r *spec.ListVolumesRequest
 		if err != nil {
 			return nil, err
 		}
-		if medium.Kind != driver.KindVolume && medium.Kind != driver.KindFileSystem ||
-			medium.Properties[driver.DeletedProperty] != "" || medium.Properties[pendingProperty] != "" {
+		otherKind := medium.Kind != driver.KindVolume && medium.Kind != driver.KindFileSystem
+		if otherKind || medium.Properties[driver.DeletedProperty] != "" || medium.Properties[pendingProperty] != "" {
 			continue
 		}
 		if len(out.Entries) == size {

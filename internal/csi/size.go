@@ -25,7 +25,8 @@ const (
 // If the range requires nothing, it aims at fallback.
 func chooseSize(r *spec.CapacityRange, minSize, fallback int64) (int64, error) {
 	required, limit := r.GetRequiredBytes(), r.GetLimitBytes()
-	if required < 0 || limit < 0 || limit > 0 && required > limit {
+	inverted := limit > 0 && required > limit
+	if required < 0 || limit < 0 || inverted {
 		return 0, driver.Invalid("capacity range from %d to %d bytes: want a limit that is not less, and nothing negative", required, limit)
 	}
 	maxSize := min(cmp.Or(limit, atoll.MaxVolumeSize), atoll.MaxVolumeSize) / atoll.BlockSize * atoll.BlockSize

@@ -93,10 +93,11 @@ func (h *header) foreign(head window) *ForeignError {
 
 // check bounds the header's numbers. The dirty bit is harmless: it concerns only reference counts.
 func (h *header) check() error {
+	bitsInRange := h.ClusterBits >= minClusterBits && h.ClusterBits <= maxClusterBits
 	switch {
 	case h.IncompatibleFeatures&featureBroken != 0:
 		return damagedQCOW2("QEMU has marked the image as corrupt; see qemu-img check")
-	case h.ClusterBits < minClusterBits || h.ClusterBits > maxClusterBits || h.extended() && h.clusterSize() < subclusters*512:
+	case !bitsInRange || h.extended() && h.clusterSize() < subclusters*512:
 		return damagedQCOW2("clusters of 2^%d bytes", h.ClusterBits)
 	case (h.IncompatibleFeatures&featureZstd != 0) != (h.CompressionType != qcow2.CompressionTypeZlib):
 		return damagedQCOW2("the header contradicts itself about compression")
@@ -204,7 +205,8 @@ func (c *tableCheck) entry(b []byte, cluster int64) (bool, error) {
 	switch {
 	case c.extended():
 		zero, allocated := binary.BigEndian.Uint32(b[8:]), binary.BigEndian.Uint32(b[12:])
-		valid = valid && zero&allocated == 0 && (offset != 0 || allocated == 0)
+		located := offset != 0 || allocated == 0
+		valid = valid && zero&allocated == 0 && located
 		stored = int64(bits.Len32(allocated)) * c.clusterSize() / subclusters
 	case flags == flagZero && c.Version >= 3:
 		return false, nil

@@ -144,7 +144,9 @@ func (p *peer) exchange(ctx context.Context, m catalog.Mirror, q *atollv1.Exchan
 	if err != nil {
 		return nil, p.explainMissing(m, err)
 	}
-	if offer.Newest != "" && (!validID(offer.Newest) || !offer.Time.IsValid()) || offer.Base != "" && !slices.Contains(q.Have, offer.Base) {
+	malformed := offer.Newest != "" && (!validID(offer.Newest) || !offer.Time.IsValid())
+	unknownBase := offer.Base != "" && !slices.Contains(q.Have, offer.Base)
+	if malformed || unknownBase {
 		return nil, p.named(fmt.Errorf("it offers snapshot %.40q on base %.40q: %w", offer.Newest, offer.Base, atoll.ErrInvalid))
 	}
 	return offer, nil
@@ -153,7 +155,8 @@ func (p *peer) exchange(ctx context.Context, m catalog.Mirror, q *atollv1.Exchan
 // worthReceiving reports whether a follower takes a snapshot that it lacks. A cluster that is not
 // the source qualifies only if it is ahead, or the operator has chosen it.
 func worthReceiving(m catalog.Mirror, offer *atollv1.ExchangeMirrorResponse) bool {
-	return offer.Role == string(catalog.MirrorSource) || offer.Base == m.Current().ID || m.Kept != "" && m.Kept == m.Current().ID
+	chosen := m.Kept != "" && m.Kept == m.Current().ID
+	return offer.Role == string(catalog.MirrorSource) || offer.Base == m.Current().ID || chosen
 }
 
 // accept receives an offered snapshot and publishes it.

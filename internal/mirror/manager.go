@@ -124,7 +124,8 @@ var errMediumGone = fmt.Errorf("it is missing: %w", atoll.ErrUnavailable)
 // remoteOf returns the remote under which the other cluster of a mirror was added.
 func remoteOf(st *catalog.State, m catalog.Mirror) (found catalog.Remote, ok bool) {
 	for _, r := range st.Remotes {
-		if r.Kind == catalog.RemoteCluster && r.Identity == m.Peer && (!ok || r.Created.After(found.Created)) {
+		isPeer := r.Kind == catalog.RemoteCluster && r.Identity == m.Peer
+		if isPeer && (!ok || r.Created.After(found.Created)) {
 			found, ok = r, true
 		}
 	}

@@ -67,7 +67,8 @@ func resetTarget(m catalog.Mirror, have held, overwritten bool) uint64 {
 	if number := have.number(m.Current().ID); promoted && number != 0 {
 		return number
 	}
-	if (promoted || overwritten && m.Role != catalog.MirrorFollower) && len(have) > 0 { // The record is behind.
+	resets := promoted || overwritten && m.Role != catalog.MirrorFollower
+	if resets && len(have) > 0 { // The record is behind.
 		return have[len(have)-1].Number
 	}
 	return 0
@@ -88,7 +89,8 @@ func (g *Manager) discardReceived(ctx context.Context, m catalog.Mirror, o *medi
 // forgotten reports whether a hidden version has a demoted source's last writes, which the record does
 // not know of and would have discarded. current is the number of the medium's current version.
 func forgotten(m catalog.Mirror, current uint64, v medium.Version) bool {
-	discards := m.Role == catalog.MirrorFollower || m.Role == catalog.MirrorPromoting || m.Role == catalog.MirrorRemoving && m.Discard
+	promoted := m.Role == catalog.MirrorPromoting || m.Role == catalog.MirrorRemoving && m.Discard
+	discards := m.Role == catalog.MirrorFollower || promoted
 	return discards && v.Number > current && v.Props[propDemoted] != "" && v.Flags&(medium.FlagInternal|medium.FlagDeleting) == medium.FlagInternal
 }
 

@@ -231,7 +231,8 @@ func (in *pageStream) copyTo(ctx context.Context, w *ingest.PageWriter, at *cata
 // checkBatch checks that a message has whole pages in ascending order, between from and size, and
 // exactly their data. It returns where they end.
 func checkBatch(batch *atollv1.GetMirrorPagesResponse, from, size int64) (end int64, err error) {
-	if len(batch.Extents) > batchExtents || len(batch.Data) > batchBytes || len(batch.Extents) == 0 && !batch.Done {
+	noProgress := len(batch.Extents) == 0 && !batch.Done
+	if len(batch.Extents) > batchExtents || len(batch.Data) > batchBytes || noProgress {
 		return 0, fmt.Errorf("a message of %d extents and %d bytes: want 1 to %d and at most %d: %w", len(batch.Extents), len(batch.Data), batchExtents, batchBytes, atoll.ErrInvalid)
 	}
 	var data int64

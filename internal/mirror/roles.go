@@ -37,7 +37,8 @@ func (g *Manager) changeRole(ctx context.Context, m catalog.Mirror, during catal
 	defer cancel()
 	command := mediaset.NewID()
 	begun, err := g.cat.UpdateMirror(ctx, m, func(m *catalog.Mirror) error {
-		if m.Role == catalog.MirrorRemoving || m.Role == catalog.MirrorPromoting && during != m.Role || m.Role == catalog.MirrorDemoting && during != m.Role {
+		changing := m.Role == catalog.MirrorPromoting || m.Role == catalog.MirrorDemoting
+		if m.Role == catalog.MirrorRemoving || changing && during != m.Role {
 			return errChanging(*m)
 		}
 		if m.Role != during && m.Role != formerRole(during) {

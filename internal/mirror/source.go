@@ -107,7 +107,8 @@ func (g *Manager) ExchangeMirror(ctx context.Context, r *atollv1.ExchangeMirrorR
 		if interval := r.Interval.AsDuration(); m.Role == catalog.MirrorSource && checkInterval(interval) == nil {
 			m.Interval = interval
 		}
-		out.Fresh = r.Advance && m.Role == catalog.MirrorSource && (r.Restart || m.Current().ID == out.Base)
+		needsSnapshot := r.Restart || m.Current().ID == out.Base
+		out.Fresh = r.Advance && m.Role == catalog.MirrorSource && needsSnapshot
 		if out.Fresh { // MR2
 			m.Pending = &catalog.PendingSnapshot{ID: id, Time: time.Now().UTC()}
 		}

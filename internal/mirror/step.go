@@ -188,9 +188,11 @@ func (g *Manager) applyRole(ctx context.Context, m catalog.Mirror, o *mediaset.H
 // after the catalog was restored from a backup.
 func surplus(m catalog.Mirror, id atoll.MediumID, have held) (numbers []uint64) {
 	current := m.Current()
-	behind := current.ID != "" && have.number(current.ID) == 0 || current.ID == "" && m.Role == catalog.MirrorFollower
+	lacksCurrent := current.ID != "" && have.number(current.ID) == 0
+	behind := lacksCurrent || current.ID == "" && m.Role == catalog.MirrorFollower
 	for _, v := range have {
-		needed := behind && v.Snapshot != m.GivenUp || m.VersionOf(m.Snapshot(v.Snapshot), id) == v.Number || requirePending(m, v.Snapshot) == nil
+		recorded := m.VersionOf(m.Snapshot(v.Snapshot), id) == v.Number || requirePending(m, v.Snapshot) == nil
+		needed := behind && v.Snapshot != m.GivenUp || recorded
 		if !needed || m.Role == catalog.MirrorRemoving {
 			numbers = append(numbers, v.Number)
 		}

@@ -104,7 +104,8 @@ func (ch Chooser) ToRead(spec string) (Copy, error) {
 // checkLabels refuses to take a medium by name if a damaged label may hide that another has that name.
 func (ch Chooser) checkLabels(chosen history, name string) error {
 	for _, h := range ch.media {
-		if h.damaged && (h.source == chosen.source || !chosen.holds(name) && clusterOf(h.source) == clusterOf(chosen.source)) {
+		mayHaveName := h.damaged && !chosen.holds(name) && clusterOf(h.source) == clusterOf(chosen.source)
+		if mayHaveName || h.damaged && h.source == chosen.source {
 			return withSourceHint(h.labelError())
 		}
 	}

@@ -59,7 +59,9 @@ func (ch Chooser) Together(p *Plan, specs []string) error {
 			groups[s] = filter(groups[s], func(g *group) bool {
 				member, found := g.copies[c.Medium]
 				// A former name does not stand for the medium's later copies.
-				return found && (ch.AllowHoles || member.Version == c.Version || g.restores(c.Medium)) && member.ID <= c.ID
+				eligible := found && member.ID <= c.ID
+				acceptsDamage := ch.AllowHoles || member.Version == c.Version
+				return eligible && (acceptsDamage || g.restores(c.Medium))
 			})
 		}
 	}

@@ -77,12 +77,14 @@ func reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, sto
 func assess(state catalog.RemoteCopy, copies []Copy, found verdicts) (last catalog.GoodCopy, damage catalog.CopyDamage, lost bool) {
 	lost = state.Last.ID != ""
 	damage.Unnoted = slices.ContainsFunc(copies, func(c Copy) bool {
-		return found[c.ID].damaged && !c.Damaged || state.Damage.Unnoted && !found[c.ID].settled
+		newlyDamaged := found[c.ID].damaged && !c.Damaged
+		return newlyDamaged || state.Damage.Unnoted && !found[c.ID].settled
 	})
 	for _, c := range copies {
 		verdict, checked := found[c.ID]
 		checkedBefore := state.Damage.Unnoted && c.ID == state.Last.ID
-		c.Damaged = c.Damaged || verdict.damaged || damage.Unnoted && !checked && !checkedBefore
+		suspect := damage.Unnoted && !checked && !checkedBefore
+		c.Damaged = c.Damaged || verdict.damaged || suspect
 		damage.Newest = errors.Is(c.Restorable(), atoll.ErrCorrupt)
 		if damage.Newest {
 			damage.Copies++

@@ -89,7 +89,8 @@ type label struct {
 // parseLabel returns the zero label for nil, and for one of another format.
 func parseLabel(data []byte) (l label) {
 	err := json.Unmarshal(data, &l)
-	if data == nil || l.Format > metadataFormat || err == nil && l.Format != metadataFormat {
+	otherFormat := l.Format > metadataFormat || err == nil && l.Format != metadataFormat
+	if data == nil || otherFormat {
 		return label{}
 	}
 	if err != nil || catalog.ValidateName(l.Name) != nil {

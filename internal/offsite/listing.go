@@ -136,7 +136,9 @@ func (l *Listing) relocate(cluster string, locations map[atoll.MediumID]Location
 	for i, h := range l.media {
 		id, ours := h.idIn(cluster)
 		to, known := locations[id]
-		if next := h.movedTo(to, now); ours && known && next.Name != "" && (h.damaged || !next.equal(h.Location)) {
+		next := h.movedTo(to, now)
+		located := ours && known && next.Name != ""
+		if located && (h.damaged || !next.equal(h.Location)) {
 			l.media[i].label = next
 			changed = append(changed, l.media[i])
 		}

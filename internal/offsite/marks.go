@@ -33,7 +33,8 @@ func markOf(v medium.Version, release uint64) Mark {
 func markedVersions(versions []medium.Version, release, upTo uint64) (marked []medium.Version, dropped int) {
 	marked = filter(versions, func(v medium.Version) bool {
 		m := markOf(v, release)
-		return !v.Hidden() && v.Number <= upTo && (m.Name != "" || m.Protected || m.Release)
+		hasMark := m.Name != "" || m.Protected || m.Release
+		return !v.Hidden() && v.Number <= upTo && hasMark
 	})
 	all := len(marked)
 	for _, protected := range []bool{false, true} {

@@ -18,7 +18,8 @@ const (
 )
 
 func abbreviates(prefix, id string) bool {
-	return prefix != "" && prefix == id || len(prefix) >= minIDPrefix && strings.HasPrefix(id, prefix)
+	whole := prefix != "" && prefix == id
+	return whole || len(prefix) >= minIDPrefix && strings.HasPrefix(id, prefix)
 }
 
 // hasSource reports whether text is the medium's source. Both parts may be abbreviated.
@@ -81,7 +82,8 @@ func (l Listing) atVersion(media []history, spec string) ([]history, error) {
 		return media, nil
 	}
 	media = narrow(media, func(_ history, c Copy) bool {
-		return c.Unreadable == nil && version != "" && (version == strconv.FormatUint(c.Meta.Version, 10) || version == c.Meta.VersionName)
+		matches := version == strconv.FormatUint(c.Meta.Version, 10) || version == c.Meta.VersionName
+		return c.Unreadable == nil && version != "" && matches
 	})
 	if len(media) == 0 {
 		return nil, l.notFound(spec)

@@ -12,7 +12,9 @@ import (
 
 // resumable reports whether a job is a restore that failed after it had made progress.
 func resumable(j catalog.RemoteJob) bool {
-	return j.Kind == catalog.JobRestore && !j.Active() && j.Error != "" && !j.Cancel && (j.Position != "" || j.Versions || j.Shared)
+	failed := !j.Active() && j.Error != "" && !j.Cancel
+	progressed := j.Position != "" || j.Versions || j.Shared
+	return j.Kind == catalog.JobRestore && failed && progressed
 }
 
 // unfinishedRestores returns the IDs of the copies that restores still need, by job. A failed restore
@@ -80,7 +82,8 @@ func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.Remot
 	for id, failed := range cat.State().RemoteJobs {
 		same := failed.Medium == want.Medium && failed.CopyID == want.CopyID && failed.Versions == want.Versions && failed.MarkedOnly == want.MarkedOnly
 		holesOverOtherData := failed.Shared && want.AllowHoles
-		if !same || holesOverOtherData || !failed.Active() && !resumable(failed) {
+		endedForGood := !failed.Active() && !resumable(failed)
+		if !same || holesOverOtherData || endedForGood {
 			continue
 		}
 		primary := Primary(ctx, cat, want.Medium)

@@ -224,7 +224,8 @@ func (l Listing) agedOut(ctx context.Context, cat *catalog.Catalog, rules []cata
 		}
 		old := filter(h.copies, func(c Copy) bool {
 			limit := limits[c.Meta.Rule]
-			return (c.Meta.Scheduled || c.Meta.ForMark) && limit > 0 && now.Sub(h.Time) >= limit
+			automatic := c.Meta.Scheduled || c.Meta.ForMark
+			return automatic && limit > 0 && now.Sub(h.Time) >= limit
 		})
 		if len(old) == 0 {
 			continue

@@ -233,7 +233,9 @@ func dueJobs(st *catalog.State, me atoll.UUID, now time.Time) []catalog.RemoteJo
 		_, alive := st.Processes[j.Process]
 		// A pause longer than maxPause comes from a clock that was ahead.
 		paused := now.Before(j.NotBefore) && j.NotBefore.Sub(now) <= maxPause
-		return !j.Cancel && (queued || paused) || alive && j.Process != me
+		waits := !j.Cancel && (queued || paused)
+		runsElsewhere := alive && j.Process != me
+		return waits || runsElsewhere
 	})
 }
 

@@ -86,7 +86,8 @@ func (r *Runner) freeSpace(ctx context.Context, store *Store, j *job) error {
 	own, copying := sourceName(st.Cluster.ID, j.Medium), store.sourcesInProgress(st)
 	sent := sourcesOfJob(st, st.RemoteJobs[j.ID])
 	sources, err := store.abandonIf(ctx, func(source string) bool {
-		return source == own || sent[source] || clusterOf(source) == clusterOf(own) && !copying[source]
+		orphaned := clusterOf(source) == clusterOf(own) && !copying[source]
+		return source == own || sent[source] || orphaned
 	})
 	sources[own] = true
 	for source := range sources {

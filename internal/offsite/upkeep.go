@@ -51,7 +51,8 @@ func (r *Runner) forgetJobs(ctx context.Context, st *catalog.State, now time.Tim
 		if resumable(j) && unfinished[id] != "" {
 			continue
 		}
-		if !j.Active() && (j.Scheduled && j.Error == "" || now.Sub(j.Ended) > keep) {
+		routine := j.Scheduled && j.Error == ""
+		if !j.Active() && (routine || now.Sub(j.Ended) > keep) {
 			if err := r.cat.RemoveRemoteJob(ctx, id); err != nil {
 				return err
 			}
@@ -68,7 +69,8 @@ func (r *Runner) refresh(ctx context.Context, key catalog.RemoteCopyKey) error {
 		return nil
 	}
 	rec, err := r.cat.Medium(ctx, key.Medium)
-	if errors.Is(err, atoll.ErrNotExist) || err == nil && rec.State != catalog.MediumLive && rec.State != catalog.MediumTrashed {
+	deleted := err == nil && rec.State != catalog.MediumLive && rec.State != catalog.MediumTrashed
+	if errors.Is(err, atoll.ErrNotExist) || deleted {
 		return r.cat.RemoveRemoteCopy(ctx, key)
 	}
 	if err != nil {

@@ -56,10 +56,12 @@ func (c *copier) findBase(ctx context.Context, refs []ref, damaged markers) erro
 			return err
 		}
 		found := storedCopy{id: f.id, record: rec}
-		usable := err == nil && !damaged.anyRun(c.medium, rec.Runs) &&
-			(c.sameVersion(rec) || rec.Version != c.options.Version && slices.Contains(c.options.Bases, rec.Version))
+		intact := err == nil && !damaged.anyRun(c.medium, rec.Runs)
+		offered := intact && rec.Version != c.options.Version && slices.Contains(c.options.Bases, rec.Version)
+		usable := offered || intact && c.sameVersion(rec)
 		exact := usable && c.sameVersion(rec) && rec.Hidden == c.options.Hidden
-		if exact || usable && (c.base.record == nil || distance(rec) < distance(c.base.record)) {
+		nearer := usable && (c.base.record == nil || distance(rec) < distance(c.base.record))
+		if exact || nearer {
 			c.base, c.baseCurrent = found, (newer == 0 || rec.Hidden) && !damaged[f.id.damage()]
 			c.result.Base = rec.Version
 		}

@@ -47,7 +47,8 @@ func (e *extent) cut(n uint64) extent {
 
 // extend adds next to e if it continues it.
 func (e *extent) extend(next extent) bool {
-	if e.count == 0 || e.end() != next.page || e.pack != next.pack || !e.hole() && e.slot+e.count != next.slot {
+	adjacent := e.count != 0 && e.end() == next.page && e.pack == next.pack
+	if !adjacent || !e.hole() && e.slot+e.count != next.slot {
 		return false
 	}
 	e.count += next.count

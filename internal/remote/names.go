@@ -95,7 +95,8 @@ func parseRef(o objstore.Object) (ref, bool) {
 	text, suffix, _ := strings.Cut(strings.TrimPrefix(o.Name, refsPrefix), ".")
 	id, err := parseCopyID(strings.Replace(text, "/", "-", 1))
 	s := stage(suffix)
-	return ref{o, id, s}, err == nil && id.name(s) == o.Name && (s == stageBegun || s == stageCommit || s == stageCopy)
+	knownStage := s == stageBegun || s == stageCommit || s == stageCopy
+	return ref{o, id, s}, err == nil && id.name(s) == o.Name && knownStage
 }
 
 // runID names an index run.

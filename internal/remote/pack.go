@@ -136,7 +136,10 @@ func (b *packBuilder) add(page, slot uint64, data []byte) {
 		n := min(len(data), frameBytes-len(b.pending))
 		if n == frameBytes {
 			b.addFrame(data[:n])
-		} else if b.pending = append(b.pending, data[:n]...); len(b.pending) == frameBytes {
+		} else {
+			b.pending = append(b.pending, data[:n]...)
+		}
+		if len(b.pending) == frameBytes {
 			b.addFrame(b.pending)
 			b.pending = b.pending[:0]
 		}

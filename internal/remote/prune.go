@@ -255,7 +255,9 @@ func (p *pruner) prunePacks(ctx context.Context, b *packBatch, held *holdings) e
 				p.result.Kept += g.Size
 			}
 		}
-		if newest := listed[len(listed)-1]; use != nil && !held.sessions[id.session] && (len(listed) > 1 || mostlyUnused(use, newest)) {
+		newest := listed[len(listed)-1]
+		rewritable := use != nil && !held.sessions[id.session]
+		if rewritable && (len(listed) > 1 || mostlyUnused(use, newest)) {
 			untidy = append(untidy, use)
 			p.progress.add(Progress{Total: newest.Size})
 		}

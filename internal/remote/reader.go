@@ -71,7 +71,9 @@ func (r *Reader) Extents(ctx context.Context, off, n int64, fn func(n int64, hol
 			start = end
 		}
 		if start > dataEnd || last {
-			if dataEnd > off && !fn(dataEnd-off, false) || start > dataEnd && !fn(start-dataEnd, true) || last {
+			stopped := dataEnd > off && !fn(dataEnd-off, false)
+			stopped = stopped || start > dataEnd && !fn(start-dataEnd, true)
+			if stopped || last {
 				return nil
 			}
 			off = start

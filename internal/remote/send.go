@@ -35,7 +35,8 @@ func (c *copier) changes(ctx context.Context) (_ cursor, stop func()) {
 		var end int64
 		more := true
 		err := c.src.Changes(ctx, since, func(off, n int64, zero bool) bool {
-			if more && (off < end || n < 0 || n > size-off || off%PageSize != 0 || n%PageSize != 0) {
+			invalid := off < end || n < 0 || n > size-off || off%PageSize != 0 || n%PageSize != 0
+			if more && invalid {
 				failed = fmt.Errorf("the source reports a change of %d bytes at %d, which is out of order or not whole pages of it: %w", n, off, atoll.ErrInvalid)
 				more = false
 			}

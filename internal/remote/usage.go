@@ -54,7 +54,8 @@ func (r *Remote) eachPackBatch(ctx context.Context, m mediumDir, fn func(*packBa
 }
 
 func (b *packBatch) covers(id packID) bool {
-	return (b.after == nil || id.compare(*b.after) > 0) && (b.final || id.compare(b.last) <= 0)
+	pastStart := b.after == nil || id.compare(*b.after) > 0
+	return pastStart && (b.final || id.compare(b.last) <= 0)
 }
 
 // hasWhole reports whether a generation of the pack is listed with its right size.

@@ -267,7 +267,8 @@ func (b *Backend) listMedia(ctx context.Context, what, after string, limit int) 
 			return nil, err
 		}
 		for _, r := range recs {
-			if (r.Kind == kind || what == allKinds) && r.State == catalog.MediumLive && len(out) < limit {
+			wantedKind := r.Kind == kind || what == allKinds
+			if wantedKind && r.State == catalog.MediumLive && len(out) < limit {
 				out = append(out, b.describeAt(g, r))
 			}
 		}

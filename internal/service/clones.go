@@ -192,7 +192,10 @@ func (b *Backend) versionNumber(ctx context.Context, rec catalog.Medium, spec me
 		return 0, err
 	}
 	for _, v := range list.Versions {
-		if spec.Last && v.Last || spec.Release && v.Release || spec.Name != "" && v.Name == spec.Name || spec.Number == v.Number {
+		asLast := spec.Last && v.Last
+		asRelease := spec.Release && v.Release
+		byName := spec.Name != "" && v.Name == spec.Name
+		if asLast || asRelease || byName || spec.Number == v.Number {
 			return v.Number, nil
 		}
 	}

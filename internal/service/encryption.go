@@ -62,7 +62,10 @@ func (b *Backend) GetEncryption(ctx context.Context, _ *atollv1.GetEncryptionReq
 		state := encryptionOf(r)
 		if state == api.EncryptionOn {
 			out.EncryptedMedia++
-		} else if out.Encryption.PlaintextMedia++; len(out.Plaintext) < maxPage {
+			return nil
+		}
+		out.Encryption.PlaintextMedia++
+		if len(out.Plaintext) < maxPage {
 			out.Plaintext = append(out.Plaintext, &atollv1.PlaintextMedium{Name: r.Name, Id: r.ID.String(), State: string(r.State), Encryption: state})
 		}
 		return nil

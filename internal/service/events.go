@@ -35,15 +35,17 @@ func newEventFilter(r *atollv1.ListEventsRequest) (eventFilter, error) {
 }
 
 func (f *eventFilter) wants(e catalog.Event) bool {
-	return (len(f.kinds) == 0 || slices.Contains(f.kinds, e.Kind)) && (f.object == "" || isAbout(e, f.object)) &&
-		slices.Index(levels, cmp.Or(e.Level, levels[0])) >= f.level
+	wantedKind := len(f.kinds) == 0 || slices.Contains(f.kinds, e.Kind)
+	wantedObject := f.object == "" || isAbout(e, f.object)
+	return wantedKind && wantedObject && slices.Index(levels, cmp.Or(e.Level, levels[0])) >= f.level
 }
 
 // isAbout reports whether an event is about an object, which may be NAME@VERSION. Older servers
 // record that form as the object of a version's event.
 func isAbout(e catalog.Event, object string) bool {
 	name, _, _ := strings.Cut(e.Object, "@")
-	return object == e.Object || object == name || "node "+object == e.Object || object == e.Related || e.Version != "" && object == e.Object+"@"+e.Version
+	isVersion := e.Version != "" && object == e.Object+"@"+e.Version
+	return object == e.Object || object == name || "node "+object == e.Object || object == e.Related || isVersion
 }
 
 // ListEvents implements api.Backend.

@@ -110,7 +110,8 @@ func (r rights) seeEntry(ctx context.Context, e catalog.Entry) error {
 		return nil
 	}
 	who, above, err := r.directoriesAboveGrants(ctx)
-	if err != nil || who.Can(auth.Read, entryObject(e)) || e.Dir != nil && above[e.Path] {
+	onTheWay := e.Dir != nil && above[e.Path]
+	if err != nil || who.Can(auth.Read, entryObject(e)) || onTheWay {
 		return err
 	}
 	return refusal

@@ -96,9 +96,12 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 	}
 	for _, u := range c.Users {
 		have, err := r.b.cat.User(ctx, u.Name)
+		customized := u.Hash != "" || u.Strict || u.Quota != 0
 		// Root has no record until it is changed, and an unencrypted store may have kept nothing of it.
-		changesRoot := u.Name == catalog.Root && have.Rev == 0 && (u.Hash != "" || u.Strict || u.Quota != 0)
-		switch missing := errors.Is(err, atoll.ErrNotExist); {
+		changesRoot := u.Name == catalog.Root && have.Rev == 0 && customized
+		missing := errors.Is(err, atoll.ErrNotExist)
+		changesAdmins := u.Admin && missing || changesRoot
+		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case rec.UsersFrom == c.ID:
@@ -106,7 +109,7 @@ func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, n
 			if missing {
 				r.note("passed over: user %.80q: the users were restored before", u.Name)
 			}
-		case inUse && !named && (u.Admin && missing || changesRoot):
+		case inUse && !named && changesAdmins:
 			complete = false
 			r.leaveOut(fmt.Errorf("administrator %.80q: this cluster has media of its own; repeat with --from %.8s: %w", u.Name, c.ID, atoll.ErrInvalid))
 		case inUse && !named && u.Name == catalog.Root:

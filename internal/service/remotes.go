@@ -50,6 +50,7 @@ func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
 		r.Kind = catalog.RemoteDirectory
 	}
 	paths := []string{r.CredentialsFile, r.KeyFile, r.CAFile}
+	hasStoreOptions := r.KeyFile+r.Region != "" || m.GetUnencrypted() || r.ReadOnly
 	switch {
 	case slices.ContainsFunc(append(paths, r.Address, r.Region, r.Profile, r.Proxy), func(text string) bool { return len(text) > maxRemoteText }):
 		return refuse(fmt.Sprintf("its address, region, profile, proxy and paths may have %d bytes each", maxRemoteText), "")
@@ -65,7 +66,7 @@ func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
 		return refuse("a profile needs a credentials file", "name it with --credentials-file")
 	case strings.ContainsAny(r.Proxy, "@?"):
 		return refuse("its proxy must not contain a login or a query", "the cluster keeps no secrets; let the proxy admit the servers by address")
-	case !r.IsStore() && (r.KeyFile+r.Region != "" || m.Unencrypted || r.ReadOnly):
+	case !r.IsStore() && hasStoreOptions:
 		return refuse("a cluster takes no key, region, --unencrypted or --read-only", "")
 	case r.IsStore() && m.GetUnencrypted() && r.KeyFile != "":
 		return refuse("want a key file or --unencrypted, not both", "")

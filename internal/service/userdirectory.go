@@ -54,7 +54,8 @@ func checkNotAdmin(u catalog.User) error {
 // confined returns ErrDenied if the user has a directory and path lies outside it. kind is as for place.
 func (r rights) confined(ctx context.Context, path string, kind catalog.MediumKind) error {
 	dir, err := r.b.logins.Directory(ctx, r.user)
-	if err != nil || dir == "" || strings.HasPrefix(path, dir+"/") || path == dir && kind == "" {
+	inside := strings.HasPrefix(path, dir+"/") || path == dir && kind == ""
+	if err != nil || dir == "" || inside {
 		return err
 	}
 	return fmt.Errorf("create %q: user %q is limited to the directory %q: %w", path, r.user, dir, atoll.ErrDenied)

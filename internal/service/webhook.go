@@ -24,8 +24,8 @@ func (b *Backend) setWebhook(w *catalog.Webhook, address string) error {
 		return nil
 	}
 	u, err := url.Parse(address)
-	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != ""
-	if !isHTTP || len(address) > maxWebhookURL || strings.ContainsFunc(address, unicode.IsSpace) {
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Hostname() == "" || len(address) > maxWebhookURL || strings.ContainsFunc(address, unicode.IsSpace) {
 		return fmt.Errorf("want an http:// or https:// URL without spaces, of at most %d bytes: %w", maxWebhookURL, atoll.ErrInvalid)
 	}
 	if address != w.URL {

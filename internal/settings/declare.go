@@ -141,7 +141,8 @@ func (d *typed[T]) change(m *catalog.Medium, old, s *Settings) error {
 	if v == *d.field(old) || cmp.Or(v, d.byDefault) == *d.field(old) {
 		return nil
 	}
-	if d.mutable != anytime && d.appliesTo(m) && (d.mayChange == nil || !d.mayChange(*d.field(old), v)) {
+	restricted := d.mutable != anytime && d.appliesTo(m)
+	if restricted && (d.mayChange == nil || !d.mayChange(*d.field(old), v)) {
 		return fmt.Errorf("the %s of %q is chosen when it is made, and cannot be changed: %w", d.key, m.Name, atoll.ErrInvalid)
 	}
 	if d.storeDefault {

@@ -112,7 +112,9 @@ func RepairKeyspace(m *catalog.Medium, lookup func(atoll.MediumID) (catalog.Medi
 func Properties(m catalog.Medium) (out map[string]string) {
 	all := declarations()
 	for k, v := range m.Props {
-		if d := find(all, &m, k); d == nil && !strings.HasPrefix(k, reserved) || d != nil && d.declared().access == asProperty {
+		d := find(all, &m, k)
+		userDefined := d == nil && !strings.HasPrefix(k, reserved)
+		if userDefined || d != nil && d.declared().access == asProperty {
 			if out == nil {
 				out = map[string]string{}
 			}
@@ -139,8 +141,10 @@ func setProperties(m *catalog.Medium, s *Settings, props map[string]string, isNe
 		stored = map[string]string{}
 	}
 	for k, v := range props {
-		switch d := find(all, m, k); {
-		case d != nil && (d.declared().access == asProperty || d.declared().access == settable && !isNew):
+		d := find(all, m, k)
+		settableNow := d != nil && d.declared().access == settable && !isNew
+		switch {
+		case settableNow || d != nil && d.declared().access == asProperty:
 			d.parse(v, s)
 		case d != nil || strings.HasPrefix(k, reserved):
 			return fmt.Errorf("property %q is reserved for the server: %w", k, atoll.ErrInvalid)

@@ -112,7 +112,8 @@ func (r *rbdCall) readConf() error {
 		path = "/etc/ceph/" + r.option("cluster") + ".conf"
 	}
 	st, err := os.Stat(path)
-	if errors.Is(err, iofs.ErrNotExist) || errors.Is(err, iofs.ErrPermission) || err == nil && !st.Mode().IsRegular() {
+	irregular := err == nil && !st.Mode().IsRegular()
+	if errors.Is(err, iofs.ErrNotExist) || errors.Is(err, iofs.ErrPermission) || irregular {
 		return nil
 	}
 	if err == nil && st.Size() > maxConfBytes {

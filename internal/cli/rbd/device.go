@@ -114,7 +114,9 @@ func mappedAs(volume string, want cli.AttachOptions) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if readOnly := bytes.HasPrefix(flag, []byte("1")); readOnly != want.ReadOnly || !readOnly && (at.Exclusive || want.Exclusive) {
+	readOnly := bytes.HasPrefix(flag, []byte("1"))
+	exclusive := !readOnly && (at.Exclusive || want.Exclusive)
+	if readOnly != want.ReadOnly || exclusive {
 		return "", api.WithHint(fmt.Errorf("%s is mapped as %s: %w", volume, at.Device, atoll.ErrBusy),
 			"an image has one device on a machine; unmap it to map it exclusively or in another mode")
 	}

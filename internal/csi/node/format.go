@@ -70,7 +70,9 @@ func (s *Service) inspect(ctx context.Context, v *volume, described *atollv1.Vol
 	}
 	const xfsInProgress = 126 // This is the offset of sb_inprogress.
 	fsType = identify(head)
-	unfinished = unfinished && (bytes.Count(head, []byte{0}) == len(head) || fsType == driver.XFS && head[xfsInProgress] != 0)
+	blank := bytes.Count(head, []byte{0}) == len(head)
+	partialXFS := fsType == driver.XFS && head[xfsInProgress] != 0
+	unfinished = unfinished && (blank || partialXFS)
 	if fsType != "" && !unfinished {
 		if want := v.Access.FSType; want != "" && want != fsType {
 			return "", fmt.Errorf("it holds %s, not %s: %w", fsType, want, atoll.ErrUnsupported)

@@ -201,7 +201,8 @@ func cgroupsToJoin(theirs, ours string, mounts mountTable) (dirs []string) {
 		}
 		controller, _, _ := strings.Cut(fields[1], ",")
 		for _, m := range mounts {
-			hierarchy := controller == "" && m.fsType == "cgroup2" || m.fsType == "cgroup" && slices.Contains(m.superOptions, controller)
+			unified := controller == "" && m.fsType == "cgroup2"
+			hierarchy := unified || m.fsType == "cgroup" && slices.Contains(m.superOptions, controller)
 			if below, err := filepath.Rel(m.root, fields[2]); hierarchy && err == nil && filepath.IsLocal(below) && !strings.HasPrefix(m.root, "/..") {
 				dirs = append(dirs, filepath.Join(m.dir, below))
 				break

@@ -75,7 +75,9 @@ func (v *volume) published(mounts mountTable) []string {
 func (v *volume) isStale(mounts mountTable, target string) bool {
 	there, staged := mounts.at(target), mounts.at(v.Staging)
 	_, known := v.Targets[target]
-	return there != nil && (!known || !v.Access.Block && (staged == nil || there.device != staged.device))
+	sameDevice := there != nil && staged != nil && there.device == staged.device
+	current := known && (v.Access.Block || sameDevice)
+	return there != nil && !current
 }
 
 // publish binds the staged volume to a target. With alone, the volume must have no other target.

@@ -88,7 +88,8 @@ func (v *volume) hasShutDown(m *mount) bool {
 		return errors.Is(unix.Stat(m.dir, &stat), unix.EIO) // stat reads nothing from the device.
 	}
 	return m.fsType == driver.Ext4 && slices.ContainsFunc(m.superOptions, func(option string) bool {
-		return option == "shutdown" || option == "emergency_ro" || option == "ro" && !v.Access.ReadOnly
+		turnedReadOnly := option == "ro" && !v.Access.ReadOnly
+		return option == "shutdown" || option == "emergency_ro" || turnedReadOnly
 	})
 }
 

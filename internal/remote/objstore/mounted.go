@@ -28,10 +28,11 @@ func (d *directory) whileMounted(name string, op func() error) error {
 func (d *directory) checkMounted(name string) error {
 	first := d.identity.Load()
 	info, err := os.Stat(d.root)
+	replaced := first != nil && err == nil && !os.SameFile(*first, info)
 	switch {
 	case err == nil && first == nil:
 		d.identity.CompareAndSwap(nil, &info)
-	case first != nil && (errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(*first, info)):
+	case replaced || first != nil && errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%s: %w", d.root, errVanished)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,7 +42,7 @@ func Open(c Config) (Store, error) {
 		return nil, fmt.Errorf("the address of a store takes no credentials, query or fragment: %w", atoll.ErrInvalid)
 	case u.Scheme == "file" && u.Host == "" && filepath.IsAbs(u.Path):
 		return newDirectory(u.Path, c.Rate), nil
-	case u.Host != "" && (u.Scheme == "s3" || u.Scheme == "https" || u.Scheme == "http"):
+	case u.Host != "" && slices.Contains([]string{"s3", "https", "http"}, u.Scheme):
 		return openS3(u, c)
 	}
 	return nil, fmt.Errorf("the address of a store is https://HOST/BUCKET[/PREFIX], s3://BUCKET[/PREFIX] or an absolute path: %w", atoll.ErrInvalid)

@@ -32,7 +32,8 @@ func (s *s3) retry(ctx context.Context, op, name string, request func() error) e
 		}
 		again, kind := classify(err)
 		// minio-go learns the region from a refusal.
-		again = again || attempt == 1 && s.config.Region == "" && minio.ToErrorResponse(err).Region != "" && kind == ErrRefused
+		learnedRegion := attempt == 1 && s.config.Region == "" && minio.ToErrorResponse(err).Region != "" && kind == ErrRefused
+		again = again || learnedRegion
 		// A refusal of HEAD has no body, so an expired token looks like a bad request.
 		if kind == ErrExpired || kind == ErrRefused || kind == atoll.ErrInvalid {
 			again = s.credentials.renew(used) || again

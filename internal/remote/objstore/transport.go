@@ -53,7 +53,8 @@ func newTransport(c Config) (*transport, error) {
 	}
 	if c.Proxy != "" {
 		proxy, err := url.Parse(c.Proxy)
-		if err != nil || proxy.Host == "" || proxy.Scheme != "http" && proxy.Scheme != "https" {
+		isHTTP := err == nil && (proxy.Scheme == "http" || proxy.Scheme == "https")
+		if !isHTTP || proxy.Host == "" {
 			return nil, fmt.Errorf("the address of a proxy is http://HOST:PORT or https://HOST:PORT: %w", atoll.ErrInvalid)
 		}
 		base.Proxy = http.ProxyURL(proxy)

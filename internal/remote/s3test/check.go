@@ -92,8 +92,9 @@ func CheckRefusals(t *testing.T, s *Server) {
 		proxy.SetFaults(func(*http.Request) Fault { return c.fault })
 		for op, err := range tryAll(t, config) {
 			text := fmt.Sprint(err)
-			if err == nil || errors.Is(err, atoll.ErrNotExist) || c.want != nil && !errors.Is(err, c.want) ||
-				strings.Contains(text, config.Credentials.AccessKey) || strings.Contains(text, config.Credentials.SecretKey) {
+			wrongKind := errors.Is(err, atoll.ErrNotExist) || c.want != nil && !errors.Is(err, c.want)
+			leaks := strings.Contains(text, config.Credentials.AccessKey) || strings.Contains(text, config.Credentials.SecretKey)
+			if err == nil || wrongKind || leaks {
 				t.Errorf("%s with fault %d: %v, want %v", op, c.fault, err, c.want)
 			}
 		}
