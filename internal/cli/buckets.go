@@ -83,11 +83,7 @@ func (a *App) bucketRemove() *cobra.Command {
 					return fmt.Errorf("%q is not a bucket: %w", args[0], atoll.ErrInvalid)
 				}
 				req := &atollv1.DeleteVolumeRequest{Name: v.Name}
-				r, err := c.Volumes.DeleteVolume(ctx, req)
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() { a.removed(req, r) })
+				return showReply(ctx, a, c.Volumes.DeleteVolume, req, func(r *atollv1.DeleteVolumeResponse) { a.removed(req, r) })
 			})
 		},
 	}

@@ -244,7 +244,7 @@ func copyFiles(conn *dbtransfer.Conn, sources []Source, p *client.Progress) (sen
 		if err := conn.BeginFile(src.name); err != nil {
 			return sent, err
 		}
-		n, err := io.CopyBuffer(conn, progressReader{src.Reader, p}, buffer)
+		n, err := io.CopyBuffer(conn, progressReader{src.Reader, p.Add}, buffer)
 		sent += n
 		if err != nil {
 			return sent, fmt.Errorf("%s: %w", src.name, err)
@@ -255,14 +255,14 @@ func copyFiles(conn *dbtransfer.Conn, sources []Source, p *client.Progress) (sen
 
 // progressReader counts what is read.
 type progressReader struct {
-	r io.Reader
-	p *client.Progress
+	r   io.Reader
+	add func(bytes int64)
 }
 
 // Read implements io.Reader.
 func (r progressReader) Read(b []byte) (int, error) {
 	n, err := r.r.Read(b)
-	r.p.Add(int64(n))
+	r.add(int64(n))
 	return n, err
 }
 
@@ -317,7 +317,7 @@ func (a *App) receiveFile(ctx context.Context, conn transferConn, w io.Writer, r
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	p := a.NewProgress(res.Name, 0)
 	defer p.Done()
-	if res.Bytes, err = io.CopyBuffer(w, progressReader{conn, p}, make([]byte, transferBuffer)); err == nil {
+	if res.Bytes, err = io.CopyBuffer(w, progressReader{conn, p.Add}, make([]byte, transferBuffer)); err == nil {
 		res.Result, err = conn.Outcome()
 	}
 	if err != nil && ctx.Err() != nil {

@@ -83,11 +83,7 @@ func (a *App) encryptionStatusCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.Keys.GetEncryption(ctx, &atollv1.GetEncryptionRequest{})
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() {
+				return showReply(ctx, a, c.Keys.GetEncryption, &atollv1.GetEncryptionRequest{}, func(r *atollv1.GetEncryptionResponse) {
 					a.Wrapped("encryption ", encryptionText(r.Encryption))
 					fmt.Fprintf(a.Out, "encrypted  %s\n", plural(int(r.EncryptedMedia), "medium", "media"))
 					var rows [][]string

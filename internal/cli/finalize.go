@@ -26,11 +26,7 @@ The command is refused while any server, running or not, is older.`,
 		Example: "  atoll cluster finalize --dry-run\n  atoll cluster finalize",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.Cluster.FinalizeUpgrade(ctx, &req)
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() {
+				return showReply(ctx, a, c.Cluster.FinalizeUpgrade, &req, func(r *atollv1.FinalizeUpgradeResponse) {
 					switch {
 					case r.Level == r.PreviousLevel:
 						fmt.Fprintf(a.Out, "nothing to finalize: the cluster has format level %d\n", r.Level)

@@ -39,11 +39,7 @@ maintenance count as down.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Host, req.Duration = args[0], durationpb.New(length)
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.Hosts.StartMaintenance(ctx, &req)
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() { a.printMaintenance(&req, r) })
+				return showReply(ctx, a, c.Hosts.StartMaintenance, &req, func(r *atollv1.StartMaintenanceResponse) { a.printMaintenance(&req, r) })
 			})
 		},
 	}

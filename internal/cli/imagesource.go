@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -210,7 +209,7 @@ func (a *App) openQCOW2(cmd *cobra.Command, src Source, o *ImportOptions) (*disk
 		}
 		p := a.NewProgress("unpacking", 0)
 		defer p.Done()
-		src.input.Reader = reportingReader{src.input.Reader, func() { p.Reach(src.input.Consumed(), max(src.fileSize, 0)) }}
+		src.input.Reader = progressReader{src.input.Reader, func(int64) { p.Reach(src.input.Consumed(), max(src.fileSize, 0)) }}
 	}
 	disk, err := src.input.OpenQCOW2(cmd.Context())
 	if err != nil {
@@ -239,16 +238,4 @@ func (a *App) checkDestination(cmd *cobra.Command, o *ImportOptions, size int64)
 		}
 		return nil
 	})
-}
-
-// reportingReader calls report after each read.
-type reportingReader struct {
-	r      io.Reader
-	report func()
-}
-
-// Read implements io.Reader.
-func (r reportingReader) Read(p []byte) (int, error) {
-	defer r.report()
-	return r.r.Read(p)
 }

@@ -45,15 +45,9 @@ with "atoll remote add". All media of a mirror are always of the same moment.`,
 		Args:    cobra.MinimumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name, req.Remote, req.Interval = args[0], args[1], durationpb.New(interval)
-			for _, name := range args[2:] {
-				req.Media = append(req.Media, volumeName(name))
-			}
+			req.Media = volumeNames(args[2:])
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				r, err := c.Mirrors.CreateMirror(ctx, req)
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() {
+				return showReply(ctx, a, c.Mirrors.CreateMirror, req, func(r *atollv1.Mirror) {
 					fmt.Fprintf(a.Out, "mirror %s follows %s every %v: %s\n", req.Name, req.Remote, interval, strings.Join(r.Media, ", "))
 					a.Hint("wait for the first copy with: atoll mirror sync %s", req.Name)
 				})
@@ -106,10 +100,7 @@ func (a *App) printMirrors(all []*atollv1.Mirror) {
 	}
 	var rows [][]string
 	for _, m := range all {
-		remote, copied, state := m.Remote, "never", "ok"
-		if remote == "" {
-			remote = "-"
-		}
+		remote, copied, state := orDash(m.Remote), "never", "ok"
 		if m.Copied != nil {
 			copied = client.Ago(m.Copied.AsTime())
 		}
@@ -258,11 +249,8 @@ fetch what the source has changed since the last snapshot that both have.`,
 		Args: exactArgs(1, mirrorArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				r, err := c.Mirrors.ResyncMirror(ctx, &atollv1.ResyncMirrorRequest{Name: args[0]})
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() {
+				req := &atollv1.ResyncMirrorRequest{Name: args[0]}
+				return showReply(ctx, a, c.Mirrors.ResyncMirror, req, func(r *atollv1.ResyncMirrorResponse) {
 					a.printSynced(r.Mirror)
 					if r.Kept == "" {
 						return
@@ -285,11 +273,8 @@ the source's side, if it can reach it.`,
 		Args: exactArgs(1, mirrorArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				r, err := c.Mirrors.RemoveMirror(ctx, &atollv1.RemoveMirrorRequest{Name: args[0]})
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() {
+				req := &atollv1.RemoveMirrorRequest{Name: args[0]}
+				return showReply(ctx, a, c.Mirrors.RemoveMirror, req, func(r *atollv1.RemoveMirrorResponse) {
 					fmt.Fprintf(a.Out, "removed mirror %s\n", args[0])
 					if !r.PeerRemoved {
 						a.Hint("if the other cluster still has it, run there: atoll mirror rm %s", args[0])

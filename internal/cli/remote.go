@@ -48,13 +48,10 @@ func (a *App) completeRemote(thenMedia bool) cobra.CompletionFunc {
 		}
 		return a.complete(args, prefix, func(ctx context.Context, c *api.Client) (names []string, err error) {
 			r, err := c.Remotes.ListRemotes(ctx, &atollv1.ListRemotesRequest{})
-			if err != nil {
-				return nil, err
-			}
-			for _, remote := range r.Remotes {
+			for _, remote := range r.GetRemotes() {
 				names = append(names, remote.Name)
 			}
-			return names, nil
+			return names, err
 		})
 	}
 }
@@ -151,11 +148,8 @@ become a new, empty store.`,
 						return err
 					}
 				}
-				added, err := c.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: r, Existing: existing})
-				if err != nil {
-					return err
-				}
-				return a.Show(added, func() {
+				req := &atollv1.AddRemoteRequest{Remote: r, Existing: existing}
+				return showReply(ctx, a, c.Remotes.AddRemote, req, func(added *atollv1.Remote) {
 					fmt.Fprintf(a.Out, "added remote %s (%s)\n", r.Name, a.remoteTraits(added))
 					a.printStore(added)
 					if r.KeyFile != "" && !r.ReadOnly {
@@ -355,11 +349,8 @@ func (a *App) remoteLimit() *cobra.Command {
 				return client.UsageError{Err: err}
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.Remotes.SetRemoteRate(ctx, &atollv1.SetRemoteRateRequest{Name: args[0], Rate: int64(rate)})
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() { fmt.Fprintf(a.Out, "%s: %s\n", r.Name, a.remoteTraits(r)) })
+				req := &atollv1.SetRemoteRateRequest{Name: args[0], Rate: int64(rate)}
+				return showReply(ctx, a, c.Remotes.SetRemoteRate, req, func(r *atollv1.Remote) { fmt.Fprintf(a.Out, "%s: %s\n", r.Name, a.remoteTraits(r)) })
 			})
 		},
 	}
@@ -374,11 +365,10 @@ func (a *App) remoteRemove() *cobra.Command {
 		ValidArgsFunction: a.completeRemote(false),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.Remotes.RemoveRemote(ctx, &atollv1.RemoveRemoteRequest{Name: args[0], Force: force})
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() { fmt.Fprintf(a.Out, "removed remote %s; nothing was deleted there\n", args[0]) })
+				req := &atollv1.RemoveRemoteRequest{Name: args[0], Force: force}
+				return showReply(ctx, a, c.Remotes.RemoveRemote, req, func(*atollv1.RemoveRemoteResponse) {
+					fmt.Fprintf(a.Out, "removed remote %s; nothing was deleted there\n", args[0])
+				})
 			})
 		},
 	}

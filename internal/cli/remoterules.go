@@ -112,11 +112,7 @@ func (a *App) setRule(ctx context.Context, c *api.Client, q *atollv1.SetRemoteRu
 	if err != nil || !proceed {
 		return err
 	}
-	r, err := c.Remotes.SetRemoteRule(ctx, q)
-	if err != nil {
-		return err
-	}
-	return a.Show(r, func() {
+	return showReply(ctx, a, c.Remotes.SetRemoteRule, q, func(r *atollv1.SetRemoteRuleResponse) {
 		a.printRule(r.Rule)
 		for _, note := range r.Notes {
 			a.Wrapped("  - ", note)
@@ -154,11 +150,7 @@ func (a *App) ruleUpdate(verb, short string, q *atollv1.UpdateRemoteRuleRequest)
 		RunE: func(cmd *cobra.Command, args []string) error {
 			q.Name = args[0]
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				r, err := c.Remotes.UpdateRemoteRule(ctx, q)
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() {
+				return showReply(ctx, a, c.Remotes.UpdateRemoteRule, q, func(r *atollv1.RemoteRule) {
 					a.printRule(r)
 					if q.Run {
 						a.Hint(`the copies are starting; "atoll remote status" shows when they have arrived`)
@@ -177,11 +169,10 @@ func (a *App) ruleRemove() *cobra.Command {
 		ValidArgsFunction: a.completeRule,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				r, err := c.Remotes.RemoveRemoteRule(ctx, &atollv1.RemoveRemoteRuleRequest{Name: args[0]})
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() { fmt.Fprintf(a.Out, "removed rule %s; its copies stay\n", args[0]) })
+				req := &atollv1.RemoveRemoteRuleRequest{Name: args[0]}
+				return showReply(ctx, a, c.Remotes.RemoveRemoteRule, req, func(*atollv1.RemoveRemoteRuleResponse) {
+					fmt.Fprintf(a.Out, "removed rule %s; its copies stay\n", args[0])
+				})
 			})
 		},
 	}

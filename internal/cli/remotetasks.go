@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,11 +21,11 @@ import (
 // fails, or if the server left something out.
 func (a *App) runRemoteTasks(cmd *cobra.Command, start func(context.Context, *api.Client) (*atollv1.RemoteTasks, error)) error {
 	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		r, err := start(ctx, c)
+		started, err := start(ctx, c)
 		if err != nil {
 			return err
 		}
-		started, table := r, a.Output == "table"
+		table := a.Output == "table"
 		if table {
 			a.printRestoredCluster(started.Cluster)
 			for _, note := range started.Notes {
@@ -84,10 +85,7 @@ func remoteTaskError(t *atollv1.Task) error {
 // awaitRemoteTask shows a task's progress until it has ended. It waits for a server that does not
 // answer as long as --timeout says, since the task outlives it.
 func (a *App) awaitRemoteTask(ctx context.Context, c *api.Client, t *atollv1.Task) (*atollv1.Task, error) {
-	name := t.Remote.GetMedium()
-	if name == "" {
-		name = t.Kind
-	}
+	name := cmp.Or(t.Remote.GetMedium(), t.Kind)
 	progress := a.NewProgress(client.Printable(name), t.Total)
 	defer progress.Done()
 	answered, backoff := time.Now(), retry.NewBackoff(5*time.Millisecond, 200*time.Millisecond)

@@ -68,11 +68,7 @@ CSV with a header, or settings such as .env, rclone.conf and AWS's credentials.`
 				return client.Usagef("--id needs --from")
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.S3.CreateAccessKey(ctx, &req)
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() {
+				return showReply(ctx, a, c.S3.CreateAccessKey, &req, func(r *atollv1.CreateAccessKeyResponse) {
 					fmt.Fprintf(a.Out, "AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", r.Key.Id, r.Secret)
 					a.Hint("this key of user %s has %s access to %s\nits secret is not shown again", r.Key.User, keyAccess(r.Key), keyScope(r.Key))
 				})
@@ -150,11 +146,8 @@ command returns, every server refuses new requests with it.`,
 		Args: exactArgs(1, "a key's id"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.S3.RevokeAccessKey(ctx, &atollv1.RevokeAccessKeyRequest{Id: args[0]})
-				if err != nil {
-					return err
-				}
-				return a.Show(r, func() { fmt.Fprintf(a.Out, "access key %s of user %s revoked\n", r.Id, r.User) })
+				req := &atollv1.RevokeAccessKeyRequest{Id: args[0]}
+				return showReply(ctx, a, c.S3.RevokeAccessKey, req, func(r *atollv1.AccessKey) { fmt.Fprintf(a.Out, "access key %s of user %s revoked\n", r.Id, r.User) })
 			})
 		},
 	}

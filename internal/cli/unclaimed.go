@@ -59,11 +59,7 @@ func (a *App) adoptSegments(cmd *cobra.Command, u unclaimedFlags) (err error) {
 		}
 	}
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		v, err := c.Cluster.AdoptSegments(ctx, req)
-		if err != nil {
-			return err
-		}
-		return a.Show(v, func() {
+		return showReply(ctx, a, c.Cluster.AdoptSegments, req, func(v *atollv1.Volume) {
 			fmt.Fprintf(a.Out, "adopted %s\n", v.Name)
 			a.Hint(`"atoll verify" shows whether it is whole`)
 		})
@@ -81,10 +77,9 @@ func (a *App) discardSegments(cmd *cobra.Command, u unclaimedFlags) error {
 		}
 	}
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		r, err := c.Cluster.DiscardSegments(ctx, &atollv1.DiscardSegmentsRequest{Id: u.discard})
-		if err != nil {
-			return err
-		}
-		return a.Show(r, func() { fmt.Fprintf(a.Out, "deleted %s of unclaimed segments\n", a.Size(r.Bytes)) })
+		req := &atollv1.DiscardSegmentsRequest{Id: u.discard}
+		return showReply(ctx, a, c.Cluster.DiscardSegments, req, func(r *atollv1.DiscardSegmentsResponse) {
+			fmt.Fprintf(a.Out, "deleted %s of unclaimed segments\n", a.Size(r.Bytes))
+		})
 	})
 }

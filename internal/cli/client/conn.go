@@ -50,11 +50,11 @@ type App struct {
 // AddFlags declares the global flags on the root command.
 func (a *App) AddFlags(root *cobra.Command) {
 	f := root.PersistentFlags()
-	f.StringVar(&a.Server, "server", envOr("ATOLL_SERVER", ""), "server addresses, separated by commas: unix:/path, host:port or URL; default: the local server (env ATOLL_SERVER)")
-	f.StringVar(&a.TokenFile, "token-file", envOr("ATOLL_TOKEN_FILE", ""), "file with the credential for a server on TCP (env ATOLL_TOKEN_FILE, or ATOLL_TOKEN)")
-	f.StringVar(&a.user, "user", envOr("ATOLL_USER", ""), "act as this user instead of root; the password is read from ATOLL_PASSWORD or prompted for (env ATOLL_USER)")
-	f.StringVar(&a.passwordFile, "password-file", envOr("ATOLL_PASSWORD_FILE", ""), "file with the password of --user (env ATOLL_PASSWORD_FILE)")
-	f.StringVar(&a.CAFile, "ca-file", envOr("ATOLL_CA_FILE", ""), "CA certificate (PEM) to verify an https server; not needed with a credential (env ATOLL_CA_FILE)")
+	f.StringVar(&a.Server, "server", os.Getenv("ATOLL_SERVER"), "server addresses, separated by commas: unix:/path, host:port or URL; default: the local server (env ATOLL_SERVER)")
+	f.StringVar(&a.TokenFile, "token-file", os.Getenv("ATOLL_TOKEN_FILE"), "file with the credential for a server on TCP (env ATOLL_TOKEN_FILE, or ATOLL_TOKEN)")
+	f.StringVar(&a.user, "user", os.Getenv("ATOLL_USER"), "act as this user instead of root; the password is read from ATOLL_PASSWORD or prompted for (env ATOLL_USER)")
+	f.StringVar(&a.passwordFile, "password-file", os.Getenv("ATOLL_PASSWORD_FILE"), "file with the password of --user (env ATOLL_PASSWORD_FILE)")
+	f.StringVar(&a.CAFile, "ca-file", os.Getenv("ATOLL_CA_FILE"), "CA certificate (PEM) to verify an https server; not needed with a credential (env ATOLL_CA_FILE)")
 	f.StringVarP(&a.Output, "output", "o", "table", "output format: table, json or jsonl")
 	f.StringVar(&a.format, "format", "", "output format in rbd's spelling: plain or json")
 	_ = f.MarkHidden("format") // This fails only for an unknown flag.
@@ -76,14 +76,6 @@ func (a *App) AddFlags(root *cobra.Command) {
 		}
 		return UsageError{fmt.Errorf("unknown output %q; want table, json or jsonl", a.Output)}
 	}
-}
-
-// envOr returns the environment variable, or def when it is not set.
-func envOr(name, def string) string {
-	if v, ok := os.LookupEnv(name); ok {
-		return v
-	}
-	return def
 }
 
 // Dial connects to the server that the flags name, or to the one running here.

@@ -2,6 +2,7 @@ package rbd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,9 +37,7 @@ func attachments() ([]cli.Attachment, error) {
 }
 
 func (r *rbdCall) deviceList() error {
-	if err := r.checkDeviceType(); err != nil {
-		return err
-	}
+	r.checkDeviceType()
 	all, err := attachments()
 	if err != nil {
 		return err
@@ -51,10 +50,7 @@ func (r *rbdCall) deviceList() error {
 			return err
 		}
 		pool, namespace, name := rbdPlace(s.Name)
-		snap := "-"
-		if s.Version != "" {
-			snap = s.Version
-		}
+		snap := cmp.Or(s.Version, "-")
 		id := strconv.Itoa(i)
 		rec := record{{"id", id}, {"pool", pool}, {"namespace", namespace}, {"name", name}, {"snap", snap}, {"device", at.Device}}
 		if r.option("device-type") == "nbd" { // rbd-nbd has a number as the id, and another key for the name

@@ -38,19 +38,16 @@ func whyNot(name string) string {
 }
 
 // checkDeviceType looks at --device-type. All types give the same device, so none is an error.
-func (r *rbdCall) checkDeviceType() error {
+func (r *rbdCall) checkDeviceType() {
 	if t := r.option("device-type"); t != "" && t != "krbd" && t != "nbd" {
 		r.warn("--device-type "+t, "there is one kind of device")
 	}
-	return nil
 }
 
 // mapOptions reads the options of "device map", or of "device unmap". The last of ro and rw wins, and --read-only
 // overrides both.
 func (r *rbdCall) mapOptions(unmap bool) (o mapOptions, err error) {
-	if err := r.checkDeviceType(); err != nil {
-		return o, err
-	}
+	r.checkDeviceType()
 	lists := r.opts["options"]
 	if !unmap {
 		lists = append([]string{r.option("rbd_default_map_options")}, lists...)
