@@ -237,10 +237,7 @@ func (b *Backend) Media(ctx context.Context, what, after string, limit int) ([]*
 		page := &atollv1.ListVolumesRequest{Kind: what, After: after, Limit: int32(limit)}
 		b.addRemoteUsage(ctx, out, func(ctx context.Context, c *api.Client) ([]*atollv1.Volume, error) {
 			r, err := c.Volumes.ListVolumes(ctx, page)
-			if err != nil {
-				return nil, err
-			}
-			return r.Volumes, nil
+			return r.GetVolumes(), err
 		})
 	}
 	return out, err
@@ -404,9 +401,6 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 		Created: timestamppb.New(r.Created), Owner: r.Owner, Urls: b.mediumURLs(r, g.keys), Description: s.Description,
 		Connections: g.connections[r.Name], Properties: settings.Properties(r), Limits: quota.LimitsMessage(s.Limits), Schedule: s.Schedule, Kind: string(r.Kind), QuotaBytes: s.Quota,
 	}
-	if r.Kind != catalog.KindVolume {
-		v.SizeBytes = 0 // The size is only address space.
-	}
 	if r.Parent != nil {
 		v.Parent = fmt.Sprintf("%v@%d", r.Parent.Medium, r.Parent.Version)
 	}
@@ -421,11 +415,10 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 		v.Expires = timestamppb.New(r.Trash.Expires)
 	}
 	if o := g.open[r.ID]; o != nil {
-		size := v.SizeBytes
 		describeOpen(v, o)
-		if r.Kind != catalog.KindVolume {
-			v.SizeBytes = size
-		}
+	}
+	if r.Kind != catalog.KindVolume {
+		v.SizeBytes = 0 // The size is only address space.
 	}
 	v.Health = string(b.mediaJudge().Judge(factsOf(r, g.open[r.ID], nil)).Grade)
 	return v

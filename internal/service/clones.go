@@ -115,32 +115,14 @@ func (b *Backend) flattenHere(ctx context.Context, rec catalog.Medium, r *atollv
 	if rec.Parent == nil {
 		return nil, fmt.Errorf("flatten %s, which is not a clone: %w", naming.Called(rec), atoll.ErrInvalid)
 	}
-	for _, t := range b.tasks.list() {
-		if m := t.message(); m.Kind == "flatten" && t.medium == rec.Name && m.State == taskRunning {
-			return m, nil
-		}
-	}
-	o, err := b.volumes.Acquire(ctx, rec)
-	if err != nil {
-		return nil, err
-	}
-	if err := o.Admit(""); err != nil {
-		o.Release()
-		return nil, err
-	}
-	t, err := b.startTask(&task{what: "flatten " + rec.Name, kind: "flatten", medium: rec.Name, unit: "bytes"}, func(ctx context.Context, t *task) error {
-		defer o.Release()
+	admit := func(o *mediaset.Handle) error { return o.Admit("") }
+	return b.startTask(ctx, "flatten", rec, admit, func(ctx context.Context, o *mediaset.Handle, t *task) error {
 		defer b.monitor.ReviseClone(ctx, rec.ID)
 		if rec.Kind == catalog.KindVolume {
 			return o.Volume().Flatten(ctx, t.progress)
 		}
 		return o.Volume().Flatten(ctx, inData(ctx, o, t.progress))
 	})
-	if err != nil {
-		o.Release()
-		return nil, err
-	}
-	return t.message(), nil
 }
 
 // inData turns progress through the addresses of a file system or database, which are nearly all

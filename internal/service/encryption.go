@@ -175,29 +175,10 @@ func (b *Backend) encryptVolumeHere(ctx context.Context, rec catalog.Medium, _ *
 	if _, err := b.cat.EnableEncryption(ctx, b.opts.Keys.IDs()[0]); err != nil {
 		return nil, fmt.Errorf("encrypt %q: %w", rec.Name, err)
 	}
-	for _, t := range b.tasks.list() {
-		if m := t.message(); m.Kind == "encrypt" && t.medium == rec.Name && m.State == taskRunning {
-			return m, nil
-		}
-	}
-	o, err := b.volumes.Acquire(ctx, rec)
-	if err != nil {
-		return nil, err
-	}
-	if err := o.AdmitToVersions(); err != nil {
-		o.Release()
-		return nil, err
-	}
-	t, err := b.startTask(&task{what: "encrypt " + rec.Name, kind: "encrypt", medium: rec.Name, unit: "bytes"}, func(ctx context.Context, t *task) error {
-		defer o.Release()
+	return b.startTask(ctx, "encrypt", rec, (*mediaset.Handle).AdmitToVersions, func(ctx context.Context, o *mediaset.Handle, t *task) error {
 		if mediaset.Mirrored(o.Medium().Info()) { // The next transfer would discard what is written again.
 			return o.Volume().EncryptNewWrites(ctx, o.Medium())
 		}
 		return o.Volume().Encrypt(ctx, o.Medium(), inData(ctx, o, t.progress))
 	})
-	if err != nil {
-		o.Release()
-		return nil, err
-	}
-	return t.message(), nil
 }

@@ -2,6 +2,7 @@ package service
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -102,10 +103,7 @@ func pageLimit(asked int32) (int, error) {
 	if asked < 0 || asked > maxPageItems {
 		return 0, fmt.Errorf("limit %d: want at most %d: %w", asked, maxPageItems, atoll.ErrInvalid)
 	}
-	if asked == 0 {
-		return defaultPageItems, nil
-	}
-	return int(asked), nil
+	return cmp.Or(int(asked), defaultPageItems), nil
 }
 
 func errCursor() error {

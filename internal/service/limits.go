@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,10 +29,7 @@ func (b *Backend) setLimitsHere(ctx context.Context, rec catalog.Medium, r *atol
 	if o := b.volumes.Lookup(rec.ID); o != nil {
 		quota.Of(o).ApplyLimits(rec)
 	}
-	if m := quota.LimitsMessage(settings.Of(rec).Limits); m != nil {
-		return m, nil
-	}
-	return &atollv1.Limits{}, nil
+	return cmp.Or(quota.LimitsMessage(settings.Of(rec).Limits), &atollv1.Limits{}), nil
 }
 
 // SetOwnerLimits implements curve.Backend.

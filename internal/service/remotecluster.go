@@ -7,13 +7,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mirror"
 )
-
-// identifyCluster logs in at a remote that is another cluster, and returns its ID.
-func (b *Backend) identifyCluster(ctx context.Context, r catalog.Remote) (string, error) {
-	return mirror.Identify(ctx, b.cat, r)
-}
 
 // EnsureUser implements mirror.Control.
 func (b *Backend) EnsureUser(ctx context.Context, u catalog.User) (catalog.User, error) {

@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mirror"
 	"github.com/atollstore/atoll/internal/offsite"
 	"github.com/atollstore/atoll/internal/remote/objstore"
 )
@@ -143,7 +144,7 @@ func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*
 	out := remoteMessage(r)
 	if r.IsStore() {
 		err = b.setUpStore(ctx, r, q.Existing, out)
-	} else if r.Identity, err = b.identifyCluster(ctx, r); err == nil {
+	} else if r.Identity, err = mirror.Identify(ctx, b.cat, r); err == nil {
 		err = b.checkAtOthers(ctx, r, "")
 	}
 	if err == nil {
@@ -192,7 +193,7 @@ func (b *Backend) CheckRemote(ctx context.Context, q *atollv1.CheckRemoteRequest
 		return nil, err
 	}
 	if !r.IsStore() {
-		_, err := b.identifyCluster(ctx, r)
+		_, err := mirror.Identify(ctx, b.cat, r)
 		return &atollv1.CheckRemoteResponse{}, err
 	}
 	store, err := offsite.Open(ctx, r)

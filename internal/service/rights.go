@@ -116,11 +116,8 @@ func (r rights) permit(ctx context.Context, act auth.Action, names []string) err
 // ownPath is own for a directory or a medium.
 func (r rights) ownPath(ctx context.Context, path string) error {
 	e, err := r.b.cat.Entry(ctx, path)
-	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
-		return nil
-	}
 	if err != nil {
-		return err
+		return unlessMissing(err)
 	}
 	return r.ownEntry(e)
 }
@@ -130,6 +127,15 @@ func (r rights) ownEntry(e catalog.Entry) error {
 		return r.mine(naming.KindName(e.Medium.Kind), e.Path, e.Medium.Owner)
 	}
 	return r.mine("directory", e.Path, e.Dir.Owner)
+}
+
+// ownTrashed finds a medium in the trash, which must be the user's.
+func (r rights) ownTrashed(ctx context.Context, id, path string) (catalog.Medium, error) {
+	m, err := r.b.trashed(ctx, id, path, r.user)
+	if err == nil {
+		err = r.mine("volume", m.Name, m.Owner)
+	}
+	return m, err
 }
 
 // place returns ErrDenied if the nearest existing directory above path belongs to another user. kind
@@ -152,11 +158,8 @@ func (r rights) place(ctx context.Context, path string, kind catalog.MediumKind)
 		if errors.Is(err, atoll.ErrNotExist) {
 			continue
 		}
-		if errors.Is(err, atoll.ErrInvalid) {
-			return nil
-		}
 		if err != nil {
-			return err
+			return unlessMissing(err)
 		}
 		return r.ownEntry(e)
 	}
@@ -198,10 +201,7 @@ func (r rights) checkVolume(ctx context.Context, q *atollv1.CheckVolumeRequest) 
 	if q.Id == "" {
 		return r.own(ctx, q.Name)
 	}
-	m, err := r.b.trashed(ctx, q.Id, "", "")
-	if err == nil {
-		err = r.mine("volume", m.Name, m.Owner)
-	}
+	_, err := r.ownTrashed(ctx, q.Id, "")
 	return err
 }
 
@@ -243,29 +243,19 @@ func (r rights) rename(ctx context.Context, q *atollv1.RenameRequest) error {
 }
 
 func (r rights) restoreTrash(ctx context.Context, q *atollv1.RestoreTrashRequest) error {
-	m, err := r.b.trashed(ctx, q.Id, q.Path, r.user)
-	if err == nil {
-		err = r.mine("volume", m.Name, m.Owner)
-	}
+	m, err := r.ownTrashed(ctx, q.Id, q.Path)
 	if err != nil {
 		return err
 	}
 	q.Id = m.ID.String() // Another user's medium may be removed from the same path later.
-	to := q.NewPath
-	if to == "" {
-		to = m.Name
-	}
-	return r.place(ctx, to, m.Kind)
+	return r.place(ctx, cmp.Or(q.NewPath, m.Name), m.Kind)
 }
 
 func (r rights) purgeTrash(ctx context.Context, q *atollv1.PurgeTrashRequest) error {
 	if q.Id == "" {
 		return api.WithHint(fmt.Errorf("purge other users' media too: %w", atoll.ErrDenied), "name one of your own volumes")
 	}
-	m, err := r.b.trashed(ctx, q.Id, "", r.user)
-	if err == nil {
-		err = r.mine("volume", m.Name, m.Owner)
-	}
+	_, err := r.ownTrashed(ctx, q.Id, "")
 	return err
 }
 
@@ -313,10 +303,7 @@ func (r rights) ownTask(ctx context.Context, id string) error {
 // owns reports whether a medium exists and belongs to the caller.
 func (r rights) owns(ctx context.Context, name string) (bool, error) {
 	m, err := r.b.cat.MediumByName(ctx, name)
-	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
-		return false, nil
-	}
-	return err == nil && r.principal().May(auth.Read, m.Owner), err
+	return err == nil && r.principal().May(auth.Read, m.Owner), unlessMissing(err)
 }
 
 // filterChildren removes the clones that belong to other users.

@@ -13,6 +13,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
 )
 
 // States of a task.
@@ -157,9 +159,32 @@ func (s *taskSet) close() error {
 // taskPrefix begins the ids of this process's tasks.
 func (b *Backend) taskPrefix() string { return b.session().ID().String()[:8] }
 
-// startTask runs a task of this server.
-func (b *Backend) startTask(t *task, fn func(context.Context, *task) error) (*task, error) {
-	return b.tasks.run(b.taskPrefix(), t, fn)
+// startTask opens a medium and, if admit agrees, runs work on it as a task of this server. If the medium
+// has a running task of that kind, it returns that one.
+func (b *Backend) startTask(ctx context.Context, kind string, rec catalog.Medium, admit func(*mediaset.Handle) error, work func(context.Context, *mediaset.Handle, *task) error) (*atollv1.Task, error) {
+	for _, t := range b.tasks.list() {
+		m := t.message()
+		if m.Kind == kind && t.medium == rec.Name && m.State == taskRunning {
+			return m, nil
+		}
+	}
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	if err := admit(o); err != nil {
+		o.Release()
+		return nil, err
+	}
+	t, err := b.tasks.run(b.taskPrefix(), &task{what: kind + " " + rec.Name, kind: kind, medium: rec.Name, unit: "bytes"}, func(ctx context.Context, t *task) error {
+		defer o.Release()
+		return work(ctx, o, t)
+	})
+	if err != nil {
+		o.Release()
+		return nil, err
+	}
+	return t.message(), nil
 }
 
 // abort implements taskHandle.

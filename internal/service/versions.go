@@ -39,10 +39,8 @@ func versionProps(rec catalog.Medium, given map[string]string) map[string]string
 	if size == "" || given[propImageSize] != "" {
 		return given
 	}
-	props := maps.Clone(given)
-	if props == nil {
-		props = map[string]string{}
-	}
+	props := map[string]string{}
+	maps.Copy(props, given)
 	props[propImageSize] = size
 	return props
 }
@@ -173,9 +171,7 @@ func (b *Backend) awaitReadable(ctx context.Context, recs []catalog.Medium) erro
 func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *atollv1.CreateVersionRequest, group string, hold func(context.Context) error) (*atollv1.CreateVersionResponse, error) {
 	defer b.opts.Stats.Timed(recs[0].Kind, "backup")()
 	props := map[string]string{}
-	for k, v := range r.Properties {
-		props[k] = v
-	}
+	maps.Copy(props, r.Properties)
 	if group == "" && len(recs) > 1 {
 		group = mediaset.NewID()
 	}
