@@ -173,10 +173,7 @@ func ask[Q, R any](ctx context.Context, p *peer, method func(mirrorClient, conte
 	err = p.try(ctx, func(c *api.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, callLimit)
 		defer cancel()
-		r, err := method(c.Mirrors, ctx, q)
-		if err == nil {
-			out = r
-		}
+		out, err = method(c.Mirrors, ctx, q)
 		return err
 	})
 	return out, err
@@ -191,9 +188,7 @@ func (p *peer) identity(ctx context.Context) (id string, err error) {
 			return err
 		}
 		r, err := c.Cluster.GetStatus(ctx, &atollv1.GetStatusRequest{})
-		if err == nil {
-			id = r.ClusterId
-		}
+		id = r.GetClusterId()
 		return err
 	})
 	return id, err

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,17 +83,10 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 		_, saved = g.changeProgress(saving, m, index, at.Epoch, func(p *catalog.MirrorProgress) { *p = at })
 	}
 	if err != nil || saved != nil || !done {
-		return firstError(err, saved)
+		return cmp.Or(err, saved)
 	}
 	_, err = w.Commit(ctx, volume.BackupOptions{Memo: memo(m), Protected: true, Flags: medium.FlagInternal, Props: map[string]string{ingest.PropMirrorSnapshot: pending.ID}})
 	return err
-}
-
-func firstError(a, b error) error {
-	if a != nil {
-		return a
-	}
-	return b
 }
 
 // whilePending returns a context that ends when a mirror's pending snapshot is given up, so that a
@@ -184,7 +178,7 @@ func (in *pageStream) next() (*atollv1.GetMirrorPagesResponse, error) {
 	case ok:
 		return in.stream.Msg(), nil
 	}
-	return nil, firstError(in.stream.Err(), fmt.Errorf("the pages end early: %w", atoll.ErrUnreachable))
+	return nil, cmp.Or(in.stream.Err(), fmt.Errorf("the pages end early: %w", atoll.ErrUnreachable))
 }
 
 func (in *pageStream) close() {
