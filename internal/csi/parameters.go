@@ -64,8 +64,7 @@ func (p *parameters) setMutable(key, value string, otherKeys ...string) error {
 		if err != nil {
 			return driver.Invalid("parameter %v", err)
 		}
-		minimum := int32(n)
-		p.minReplicas = &minimum
+		p.minReplicas = new(int32(n))
 		return nil
 	}
 	if slices.Contains(classKeys(), key) {

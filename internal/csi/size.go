@@ -34,7 +34,7 @@ func chooseSize(r *spec.CapacityRange, minSize, fallback int64) (int64, error) {
 	if size > maxSize {
 		return 0, status.Errorf(codes.OutOfRange, "the volume needs %d bytes, but can have at most %d, in blocks of %d", size, maxSize, atoll.BlockSize)
 	}
-	return (size + atoll.BlockSize - 1) / atoll.BlockSize * atoll.BlockSize, nil
+	return atoll.RoundUpToBlock(size), nil
 }
 
 // minFormatSize returns the least size of a volume that can be formatted as the capabilities ask.

@@ -68,7 +68,7 @@ func (s *Service) volumeDir(id string) string { return filepath.Join(s.o.StateDi
 
 // load returns a volume's record, nil if it has none.
 func (s *Service) load(id string) (*volume, error) {
-	if parsed, err := atoll.ParseMediumID(id); err != nil || parsed.String() != id {
+	if !driver.IsVolumeID(id) {
 		return nil, nil
 	}
 	v := &volume{dir: s.volumeDir(id)}
