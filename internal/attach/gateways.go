@@ -2,6 +2,7 @@ package attach
 
 import (
 	"context"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -38,11 +39,7 @@ type gateways struct {
 func (g *gateways) inOrder() []nbd.Address {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for addr, since := range g.mu.demoted {
-		if time.Since(since) > demoteFor {
-			delete(g.mu.demoted, addr)
-		}
-	}
+	maps.DeleteFunc(g.mu.demoted, func(_ string, since time.Time) bool { return time.Since(since) > demoteFor })
 	list := slices.Clone(g.mu.list)
 	slices.SortStableFunc(list, func(a, b nbd.Address) int { return g.mu.demoted[a.Addr].Compare(g.mu.demoted[b.Addr]) })
 	return list

@@ -2,6 +2,7 @@ package diskimage
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -147,10 +148,8 @@ func (in *Input) identify() error {
 	if cutInMagic(in.head) {
 		return damaged("image", "the input ends after %d bytes", len(in.head))
 	}
-	if foreign := foreignImage(in.head); foreign != nil {
-		return in.refuse(foreign)
-	}
-	if foreign := foreignFile(in.head); foreign != nil {
+	foreign := cmp.Or(foreignImage(in.head), foreignFile(in.head))
+	if foreign != nil {
 		return in.refuse(foreign)
 	}
 	if in.file == nil {
