@@ -126,7 +126,7 @@ func (f *csiFlags) run(ctx context.Context, app *cli.App) (err error) {
 				return fmt.Errorf("find the host name for --node-id: %w", err)
 			}
 		}
-		node, closer, failed := f.node.start(ctx, app, o.Cluster, f.nodeID, o.Log)
+		node, closer, failed := f.node.start(app, o.Cluster, f.nodeID, o.Log)
 		if failed != nil {
 			return failed
 		}

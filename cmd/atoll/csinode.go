@@ -3,7 +3,6 @@
 package main
 
 import (
-	"context"
 	"io"
 	"log/slog"
 	"time"
@@ -40,7 +39,7 @@ func (f *nodeFlags) add(app *cli.App, cmd *cobra.Command) {
 	})
 }
 
-func (f *nodeFlags) start(_ context.Context, app *cli.App, cluster *driver.Cluster, nodeID string, log *slog.Logger) (spec.NodeServer, io.Closer, error) {
+func (f *nodeFlags) start(app *cli.App, cluster *driver.Cluster, nodeID string, log *slog.Logger) (spec.NodeServer, io.Closer, error) {
 	o := f.options
 	if o.IOTimeout < time.Second || o.IOTimeout > cli.MaxIOTimeout {
 		return nil, nil, client.Usagef("--io-timeout %v: want 1s to %v", o.IOTimeout, cli.MaxIOTimeout)

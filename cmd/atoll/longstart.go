@@ -6,11 +6,10 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/periodic"
 )
 
 const (
@@ -21,18 +20,11 @@ const (
 // extendStart asks systemd for more time as long as progress is called, until stop. A start that hangs still times out.
 func extendStart(log *slog.Logger, send func(state string)) (progress, stop func()) {
 	var advanced atomic.Bool
-	var running sync.WaitGroup
-	ctx, cancel := context.WithCancel(context.Background())
-	running.Go(func() {
-		for range retry.Every(ctx, extendEvery) {
-			if advanced.Swap(false) {
-				log.Info("server still starting")
-				send(fmt.Sprint("EXTEND_TIMEOUT_USEC=", extendBy.Microseconds()))
-			}
+	stop = periodic.Tick(extendEvery, func(context.Context) {
+		if advanced.Swap(false) {
+			log.Info("server still starting")
+			send(fmt.Sprint("EXTEND_TIMEOUT_USEC=", extendBy.Microseconds()))
 		}
 	})
-	return func() { advanced.Store(true) }, func() {
-		cancel()
-		running.Wait()
-	}
+	return func() { advanced.Store(true) }, stop
 }
