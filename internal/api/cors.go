@@ -12,7 +12,8 @@ func admitOrigins(origins []string, next http.Handler) http.Handler {
 		origin, head := r.Header.Get("Origin"), w.Header()
 		head.Add("Vary", "Origin")
 		own := r.Header.Get("Sec-Fetch-Site") == "same-origin" || origin == "http://"+r.Host || origin == "https://"+r.Host
-		if origin == "" || own || !slices.Contains(origins, origin) && !slices.Contains(origins, "*") {
+		allowed := slices.Contains(origins, origin) || slices.Contains(origins, "*")
+		if origin == "" || own || !allowed {
 			next.ServeHTTP(w, r)
 			return
 		}

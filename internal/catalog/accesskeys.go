@@ -148,7 +148,10 @@ func (c *Catalog) admitAccessKey(ctx context.Context, user string) error {
 			if err := c.RemoveAccessKey(ctx, k.ID); err != nil {
 				return err
 			}
-		} else if all++; k.User == user {
+			continue
+		}
+		all++
+		if k.User == user {
 			own++
 		}
 	}

@@ -147,6 +147,12 @@ func (st *State) ClassInUse(class string) bool {
 // Class returns the node's disk class, or "" if it has none.
 func (n Node) Class() string { return cmp.Or(n.Label, n.Detected) }
 
+// ActiveIn reports whether the node is up, active and of a class ("" for any).
+func (n Node) ActiveIn(class string) bool {
+	inClass := class == "" || n.Class() == class
+	return inClass && n.State == NodeActive && n.Up
+}
+
 // PeerClass returns the class within which a node is compared and balanced: its own if that is in use,
 // and otherwise "", which all other nodes share.
 func (st *State) PeerClass(n Node) string {

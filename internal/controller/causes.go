@@ -230,7 +230,8 @@ func (t *tree) disks() {
 func (t *tree) missingDisk(n catalog.Node) *Cause {
 	i := slices.IndexFunc(t.rest, func(p catalog.Problem) bool {
 		path, here := strings.CutPrefix(p.Object, n.Host+":")
-		return p.Code == "disk-missing" && p.Severity != note && here && (path == n.Path || n.Path == "")
+		itsDisk := here && (path == n.Path || n.Path == "")
+		return p.Code == "disk-missing" && p.Severity != note && itsDisk
 	})
 	if i < 0 {
 		return nil

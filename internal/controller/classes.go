@@ -71,7 +71,8 @@ func classOf(st *catalog.State, set catalog.Copyset) string {
 	if st.ClassInUse(set.Class) {
 		before = set.Class
 	}
-	if len(st.Classes) == 0 || len(set.Nodes) == 0 || before != "" && len(set.Moves) > 0 {
+	movesInClass := before != "" && len(set.Moves) > 0
+	if len(st.Classes) == 0 || len(set.Nodes) == 0 || movesInClass {
 		return before
 	}
 	if class := st.PeerClass(st.Nodes[set.Nodes[0]]); class != "" && st.CountInClass(set.Nodes, class) == len(set.Nodes) {

@@ -119,7 +119,8 @@ func (j *MediaJudge) Judge(m MediumFacts) Verdict {
 		v.Short = v.Short || own.all > 0 && own.short == own.all
 		unusable = unusable || own.all > 0 && own.unreadable == own.all
 		for size, count := range j.sizes {
-			maybeShort = maybeShort || count.short > 0 && (size == m.Replicas || m.Coded || m.Clone)
+			mayUse := size == m.Replicas || m.Coded || m.Clone
+			maybeShort = maybeShort || count.short > 0 && mayUse
 		}
 	}
 	if maybeShort && !v.Short {

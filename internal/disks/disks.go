@@ -414,10 +414,11 @@ func (d *Set) reportOne(ctx context.Context, k *Disk) error {
 	if err == nil && k.watchdog.hangs() {
 		err = errNoAnswer
 	}
+	stopped := errors.Is(err, atoll.ErrClosed) || errors.Is(err, atoll.ErrUnreachable)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case errors.Is(err, atoll.ErrClosed) || errors.Is(err, atoll.ErrUnreachable) || err != nil && d.removed(k.Record.ID):
+	case stopped || err != nil && d.removed(k.Record.ID):
 		return nil // The node was stopped, which says nothing of its disk.
 	case err != nil:
 		return d.reportBroken(ctx, k, err)

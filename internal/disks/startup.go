@@ -40,7 +40,10 @@ func (d *Set) openUsed(ctx context.Context, paths []string) (blank []string, err
 		hung = unanswered(ctx, paths, d.dirs.Probe)
 	}
 	fatal := func(err error) bool {
-		return err != nil && (!established || ctx.Err() != nil || catalogFailed(err))
+		if err == nil {
+			return false
+		}
+		return !established || ctx.Err() != nil || catalogFailed(err)
 	}
 	d.changing.Lock()
 	defer d.changing.Unlock()

@@ -136,7 +136,8 @@ func usable(origin Address, reported []string, hasCA bool) []Address {
 		if a.Local() && !origin.usesTLS() {
 			a.URL = "http://" + text
 		}
-		sameMachine = sameMachine || a.Local() && origin.Local() && a.parsed().Port() == origin.parsed().Port()
+		isOrigin := a.Local() && origin.Local() && a.parsed().Port() == origin.parsed().Port()
+		sameMachine = sameMachine || isOrigin
 		list = append(list, a)
 	}
 	return slices.DeleteFunc(list, func(a Address) bool {

@@ -57,7 +57,8 @@ func (t *Transport) probe(ctx context.Context, a Address) report {
 		_ = json.Unmarshal(text, &answer) // After an error, the ID is unknown.
 		id = answer.Cluster
 	}
-	behindProxy := id == "" && (a == t.o.Servers[0] || a.usesTLS() && slices.Contains(t.o.Servers, a))
+	configuredWithTLS := a.usesTLS() && slices.Contains(t.o.Servers, a)
+	behindProxy := id == "" && (a == t.o.Servers[0] || configuredWithTLS)
 	if !behindProxy && !t.o.Memory.adopt(id) {
 		return report{server: a, err: errOtherCluster}
 	}

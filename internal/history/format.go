@@ -85,7 +85,8 @@ func Decode(p []byte) ([]Sample, error) {
 		for j, n := range samples[i].numbers() {
 			difference, size := binary.Varint(p)
 			*n = before[j] + difference
-			if size <= 0 || *n < 0 || j == 0 && difference <= 0 {
+			outOfOrder := j == 0 && difference <= 0
+			if size <= 0 || *n < 0 || outOfOrder {
 				return nil, corrupt(fmt.Sprintf("number %d of sample %d", j+1, i))
 			}
 			p, before[j] = p[size:], *n

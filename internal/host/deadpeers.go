@@ -78,7 +78,8 @@ func acceptedAt(fd int, listeners []net.Addr) bool {
 	local := addrPortOf(name)
 	return slices.ContainsFunc(listeners, func(a net.Addr) bool {
 		l, ok := a.(*net.TCPAddr)
-		return ok && l.Port == int(local.Port()) && (l.IP.IsUnspecified() || l.IP.Equal(local.Addr().AsSlice()))
+		samePort := ok && l.Port == int(local.Port())
+		return samePort && (l.IP.IsUnspecified() || l.IP.Equal(local.Addr().AsSlice()))
 	})
 }
 

@@ -90,7 +90,8 @@ func needsVisit(st *catalog.State, layout uint32, p catalog.Policy, h catalog.He
 		return can.replicas || can.sealed
 	}
 	due := h.Summary.Classes.Due
-	return can.sealed && !due.IsZero() && (!now.Before(due) || coolsEarly(st, p))
+	mayCool := can.sealed && !due.IsZero()
+	return mayCool && (!now.Before(due) || coolsEarly(st, p))
 }
 
 // targets says which of a medium's classes can take existing data.
@@ -135,7 +136,7 @@ func coolsEarly(st *catalog.State, p catalog.Policy) bool {
 func writableNodes(st *catalog.State, class string, part float64) (count int) {
 	for _, n := range st.Nodes {
 		r := n.Report
-		if (class == "" || n.Class() == class) && n.State == catalog.NodeActive && n.Up && !r.Full && !r.ReadOnly && float64(r.Total-r.Free) <= part*float64(r.Total) {
+		if n.ActiveIn(class) && !r.Full && !r.ReadOnly && float64(r.Total-r.Free) <= part*float64(r.Total) {
 			count++
 		}
 	}
@@ -160,7 +161,8 @@ func (c *classMover) visit(ctx context.Context, rec catalog.Medium) error {
 		o.Volume().Reclaim()
 		err := mediaset.Poll(ctx, o, func() bool { return !o.Recoding() })
 		s := o.Medium().ClassSummary()
-		onTrack = o.Medium().Stats().Moved > 0 || agesErr == nil && s.Misplaced == 0 && s.Due.After(time.Now()) && !coolsEarly(c.w.cat.State(), rec.Policy)
+		nothingDue := agesErr == nil && s.Misplaced == 0 && s.Due.After(time.Now())
+		onTrack = o.Medium().Stats().Moved > 0 || nothingDue && !coolsEarly(c.w.cat.State(), rec.Policy)
 		return errors.Join(agesErr, err)
 	})
 }

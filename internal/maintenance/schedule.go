@@ -142,7 +142,8 @@ func (w *Worker) checkSchedule(ctx context.Context, s catalog.Schedule, now time
 		return nil, nil
 	}
 	m, err := w.cat.Medium(ctx, s.Medium)
-	if errors.Is(err, atoll.ErrNotExist) || err == nil && m.State != catalog.MediumLive && m.State != catalog.MediumTrashed {
+	deleted := err == nil && m.State != catalog.MediumLive && m.State != catalog.MediumTrashed
+	if errors.Is(err, atoll.ErrNotExist) || deleted {
 		return nil, w.cat.SetSchedule(ctx, s.Medium, "")
 	}
 	if err != nil || m.State == catalog.MediumTrashed || mediaset.Receiving(m) {

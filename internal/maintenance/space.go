@@ -42,8 +42,9 @@ func (t *Tender) reclaimClosed(ctx context.Context) error {
 			continue
 		}
 		rec, err := s.cat.Medium(ctx, id)
+		deleted := err == nil && rec.State != catalog.MediumLive && rec.State != catalog.MediumTrashed
 		switch {
-		case errors.Is(err, atoll.ErrNotExist) || err == nil && rec.State != catalog.MediumLive && rec.State != catalog.MediumTrashed:
+		case errors.Is(err, atoll.ErrNotExist) || deleted:
 			_ = s.cat.ClearGarbage(ctx, id) // The next pass tries again.
 		case err != nil:
 			return err

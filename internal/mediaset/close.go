@@ -176,7 +176,8 @@ func (o *Handle) CloseIdle(idle time.Duration) bool {
 	v.mu.Lock()
 	since := time.Since(o.idle)
 	v.mu.Unlock()
-	if idle > 0 && (since < recodeWait && o.reorganizing() || o.mustStayOpen()) {
+	needed := func() bool { return since < recodeWait && o.reorganizing() || o.mustStayOpen() }
+	if idle > 0 && needed() {
 		return false
 	}
 	v.mu.Lock()

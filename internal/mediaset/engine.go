@@ -349,7 +349,7 @@ func (b *broken) Abort() {}
 // copies. It counts space only up to the level at which nodes refuse new segments.
 func (v *Set) nodeSpace(class string, copies int64) (total, free int64) {
 	for _, n := range v.cat.State().Nodes {
-		if n.State == catalog.NodeActive && n.Up && (class == "" || n.Class() == class) {
+		if n.ActiveIn(class) {
 			kept := n.Report.Total * (100 - atoll.HighWaterPercent) / 100
 			total += n.Report.Total - kept
 			free += max(n.Report.Free-kept, 0)

@@ -142,7 +142,10 @@ func (x *Exclusive) prepare(ctx context.Context) error {
 // brief reports whether x, which may be nil, is about to end: it sets the import lock, or has just
 // made a receiving medium an ordinary one.
 func (x *Exclusive) brief() bool {
-	return x != nil && (x.opts.Locking || x.receiving && !Receiving(x.o.medium.Info()))
+	if x == nil {
+		return false
+	}
+	return x.opts.Locking || x.receiving && !Receiving(x.o.medium.Info())
 }
 
 // awaitBriefHolder waits for a brief holder, so that the caller is not refused because of it.

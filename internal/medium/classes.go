@@ -145,7 +145,9 @@ func (r *routing) mustMove(o atoll.Ordinal, s *slot) bool {
 		return false
 	}
 	off, leaders := r.offClass(o, s)
-	return off && !leaders || r.policy.ColdClass != "" && s.code().Data != 0 && r.m.table.holds(o, catalog.Bulk)
+	misplaced := off && !leaders
+	cold := r.policy.ColdClass != "" && s.code().Data != 0
+	return misplaced || cold && r.m.table.holds(o, catalog.Bulk)
 }
 
 // Encodes reports whether a segment is to be compacted by Encode rather than by Move.
@@ -168,9 +170,11 @@ func (m *Medium) OffClassAfterMark() (some bool) {
 	defer m.mu.Unlock()
 	m.eachStored(func(o atoll.Ordinal, s *slot) {
 		st, lane, _ := s.get()
-		recent := st == stateOpen && lane != catalog.Shards || st == stateLive && !m.before(&m.mu.man.Mark, lane, o)
+		open := st == stateOpen && lane != catalog.Shards
+		recent := open || st == stateLive && !m.before(&m.mu.man.Mark, lane, o)
 		dead := st == stateLive && s.live.Load() == 0 && s.own == 0 && s.hold.Load() == 0 && len(m.table.moved[o]) == 0
-		some = some || (recent || dead) && r.takesReplicas && r.mustMove(o, s)
+		candidate := (recent || dead) && r.takesReplicas
+		some = some || candidate && r.mustMove(o, s)
 	})
 	return some
 }
@@ -195,8 +199,10 @@ func (m *Medium) ClassSummary() (out catalog.ClassSummary) {
 			return
 		}
 		off, _ := r.offClass(o, s)
-		switch coded := s.code().Data != 0; {
-		case off || r.mustMove(o, s) || coded && s.code() != r.code:
+		coded := s.code().Data != 0
+		otherCode := coded && s.code() != r.code
+		switch {
+		case off || r.mustMove(o, s) || otherCode:
 			out.Misplaced += length.Bytes()
 		case !cools || length == 0:
 		case coded:

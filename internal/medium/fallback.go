@@ -93,7 +93,8 @@ func newFallback(m *Medium, h catalog.Head, copies []stream.Copy) *fallback {
 	f := &fallback{m: m, held: map[atoll.Ordinal]stream.Copy{}, listed: map[atoll.Ordinal]catalog.Sealed{}, surveys: map[atoll.Ordinal]*survey{}}
 	for _, c := range copies {
 		other := f.held[c.Seg.Ordinal]
-		better := c.Sealed && !other.Sealed || c.Sealed == other.Sealed && c.Length > other.Length
+		longer := c.Sealed == other.Sealed && c.Length > other.Length
+		better := c.Sealed && !other.Sealed || longer
 		if c.Length > 0 && c.Seg.Ordinal < h.Next && better {
 			f.held[c.Seg.Ordinal] = c
 		}

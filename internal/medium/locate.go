@@ -64,5 +64,6 @@ func (c *Cache) follow(id atoll.MediumID, ref Ref, block atoll.BlockNo) (to atol
 
 // extent returns some blocks of a segment, and whether the segment exists as replicas.
 func (b body) extent(st state, block, n atoll.BlockNo) (Extent, bool) {
-	return Extent{b.seg, block, n}, n > 0 && (st == stateOpen || st == stateLive) && !b.shape.IsCoded()
+	stored := st == stateOpen || st == stateLive
+	return Extent{b.seg, block, n}, n > 0 && stored && !b.shape.IsCoded()
 }

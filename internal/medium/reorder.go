@@ -142,7 +142,8 @@ func packRuns(runs []Run, paged segment.Kind, limit atoll.BlockNo) (records []se
 		r := runs[n]
 		aligned := r.Kind == paged && r.Key%ReorderBlocks == 0
 		blocks += r.Blocks
-		if n > 0 && (aligned || blocks > limit || !segment.Fits(len(records)+1, int(blocks))) {
+		full := blocks > limit || !segment.Fits(len(records)+1, int(blocks))
+		if n > 0 && (aligned || full) {
 			break
 		}
 		if n > 0 && r.Kind == paged {

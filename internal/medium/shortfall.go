@@ -94,7 +94,8 @@ func (m *Medium) HoldsCode(code catalog.Code) (holds bool) {
 	defer m.mu.Unlock()
 	m.eachStored(func(_ atoll.Ordinal, s *slot) {
 		st, _, _ := s.get()
-		holds = holds || (st == stateLive || st == stateOpen) && s.code() == code
+		stored := st == stateLive || st == stateOpen
+		holds = holds || stored && s.code() == code
 	})
 	return holds
 }

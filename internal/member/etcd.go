@@ -87,7 +87,8 @@ func (s *Membership) pollEtcd(ctx context.Context) {
 	st, err := store.Status(ctx)
 	cleared, failure := false, error(nil)
 	m.setStatus(st, err)
-	if err == nil && s.Controls() && (len(s.cfg.Etcd) == 0 || s.cfg.EtcdMaintain) {
+	maintains := len(s.cfg.Etcd) == 0 || s.cfg.EtcdMaintain
+	if err == nil && s.Controls() && maintains {
 		cleared, failure = m.maintainer.Step(ctx, store, st)
 	}
 	if cleared {

@@ -671,7 +671,7 @@ func (s *Membership) RemoveController(ctx context.Context, r *atollv1.RemoveCont
 func (s *Membership) server(name string) (catalog.Process, error) {
 	var found []catalog.Process
 	for _, p := range s.cat.State().Processes {
-		if name != "" && (p.Member == name || p.API == name || p.ClientAPI == name || p.Host == name) {
+		if name != "" && slices.Contains([]string{p.Member, p.API, p.ClientAPI, p.Host}, name) {
 			found = append(found, p)
 		}
 	}
@@ -707,7 +707,7 @@ func (s *Membership) departing(ctx context.Context, list []*atollv1.Controller, 
 func findController(st *catalog.State, list []*atollv1.Controller, name string) (*atollv1.Controller, error) {
 	var found []*atollv1.Controller
 	for _, c := range list {
-		if name != "" && (c.Id == name || c.Api == name || cmp.Or(c.Host, st.ServerHost(c.Id)) == name || c.Address == name) {
+		if name != "" && slices.Contains([]string{c.Id, c.Api, cmp.Or(c.Host, st.ServerHost(c.Id)), c.Address}, name) {
 			found = append(found, c)
 		}
 	}

@@ -173,7 +173,8 @@ func (h *Home) stageCatalog(ctx context.Context, backup *catalog.Backup, ca *pki
 	}
 	defer cat.Close()
 	signing, next := cat.State().Authorities.Signing.Hash, h.Next.Load()
-	hasKey := signing == "" || signing == ca.Hash() || next != nil && signing == next.Hash()
+	nextSigns := next != nil && signing == next.Hash()
+	hasKey := signing == "" || signing == ca.Hash() || nextSigns
 	if !hasKey {
 		return 0, fmt.Errorf("the catalog names another CA than the one whose key is here: %w", atoll.ErrIdentity)
 	}

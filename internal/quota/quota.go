@@ -254,7 +254,8 @@ func (s *Service) tallyOne(ctx context.Context, o *mediaset.Handle, rec catalog.
 	exact, since := a.takes()
 	live := exact + since
 	far := max(live-a.told, a.told-live)
-	if a.versions.update(o, exact, since) || a.told < 0 || far >= max(tallyBytes, live/tallyPart) || far > 0 && live == a.seen {
+	settled := far > 0 && live == a.seen
+	if a.versions.update(o, exact, since) || a.told < 0 || far >= max(tallyBytes, live/tallyPart) || settled {
 		if err := s.cat.ReportUsage(ctx, rec, catalog.Usage{Bytes: live, VersionBytes: a.versions.bytes}); err != nil {
 			return err
 		}

@@ -199,7 +199,8 @@ func (d *Device) catchUp(r *reconnection, l *link) (replayed int, err error) {
 		return d.finish(l, request(ctx))
 	}
 	_, empty := d.log.end()
-	r.overtaken = !empty && (r.overtaken || l.Epoch != 0 && !l.Sole)
+	shared := l.Epoch != 0 && !l.Sole
+	r.overtaken = !empty && (r.overtaken || shared)
 	intact := l.Since != 0 && l.Since <= r.epoch && r.epoch <= l.Epoch
 	if !intact {
 		if r.overtaken {

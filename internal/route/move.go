@@ -51,7 +51,8 @@ func (rt *Router) cachedServer(text string) (catalog.Process, error) {
 		if p.ID.String() == text || p.API == text || p.APIForClients() == text {
 			return p, nil
 		}
-		if p.Host == text || p.Member == text && text != "" || len(text) >= 6 && strings.HasPrefix(p.ID.String(), text) {
+		named := p.Host == text || p.Member == text && text != ""
+		if named || len(text) >= 6 && strings.HasPrefix(p.ID.String(), text) {
 			found = append(found, p)
 		}
 	}

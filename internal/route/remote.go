@@ -59,7 +59,9 @@ func (rt *Router) Servers() ([]*Remote, <-chan struct{}) {
 	changed, self := rt.cat.Changed(), rt.session().Process().Wire
 	at := map[string]*Remote{} // A server that has restarted may have two records for a moment.
 	for _, p := range rt.cat.State().Processes {
-		if old := at[p.Wire]; p.Wire != "" && p.Wire != self && (old == nil || p.Started.After(old.Process.Started)) {
+		old := at[p.Wire]
+		newest := old == nil || p.Started.After(old.Process.Started)
+		if p.Wire != "" && p.Wire != self && newest {
 			at[p.Wire] = &Remote{Process: p, router: rt}
 		}
 	}

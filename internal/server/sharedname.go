@@ -27,7 +27,8 @@ func (c *Config) checkSharedNames() error {
 	hostName := regexp.MustCompile(`^\w[\w-]*(\.\w[\w-]*)*$`)
 	invalid := func(name string) bool {
 		ip := net.ParseIP(name)
-		return ip.IsUnspecified() || ip == nil && !hostName.MatchString(name) || len(name) > maxSharedNameBytes
+		malformed := ip == nil && !hostName.MatchString(name)
+		return ip.IsUnspecified() || malformed || len(name) > maxSharedNameBytes
 	}
 	if c.ClientAdvertise != "" && invalid(c.ClientAdvertise) {
 		return c.refuse("client-advertise", "want one IP address or a host name of at most %d characters, without a port", maxSharedNameBytes)
@@ -37,7 +38,9 @@ func (c *Config) checkSharedNames() error {
 			return c.refuse("shared-name", "%q: want one IP address or a host name of at most %d characters, without a port", name, maxSharedNameBytes)
 		}
 	}
-	if name, _, _ := net.SplitHostPort(c.S3); name != "" && net.ParseIP(name) == nil && (!hostName.MatchString(strings.TrimSuffix(name, ".")) || len(name) > maxSharedNameBytes) {
+	name, _, _ := net.SplitHostPort(c.S3)
+	validName := hostName.MatchString(strings.TrimSuffix(name, ".")) && len(name) <= maxSharedNameBytes
+	if name != "" && net.ParseIP(name) == nil && !validName {
 		return c.refuse("s3", "%q cannot be in a certificate: want an IP address without a zone, or a host name of at most %d characters", name, maxSharedNameBytes)
 	}
 	if len(c.SharedNames)+2*len(c.S3Domains) > maxSharedNames { // A domain also needs its wildcard.

@@ -99,7 +99,8 @@ func Value(text string) string {
 		rest, opened := strings.CutPrefix(trimmed, quotes[0])
 		inside, after, closed := strings.Cut(rest, quotes[1])
 		after = strings.TrimSpace(after)
-		if opened && closed && (after == "" || after[0] == '#' || after[0] == ';') {
+		endsValue := after == "" || after[0] == '#' || after[0] == ';'
+		if opened && closed && endsValue {
 			return inside
 		}
 	}

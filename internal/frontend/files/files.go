@@ -170,7 +170,8 @@ func request(ctx context.Context, name string, act auth.Action) route.Request {
 // VisitFiles implements webfiles.Backend.
 func (d *fileGateway) VisitFiles(ctx context.Context, name string, write bool) (webfiles.Stay, error) {
 	h, ok := ctx.Value(heldKey{}).(held)
-	if ok && h.name == name && (!write || h.act != auth.Read) {
+	permitted := !write || h.act != auth.Read
+	if ok && h.name == name && permitted {
 		return webfiles.Stay{FS: h.fs, Leave: func() {}, ID: h.id, Bucket: h.bucket}, nil
 	}
 	act := auth.Read

@@ -42,7 +42,8 @@ var (
 func (d exports) credential(ctx context.Context) (c auth.Credential, forwarded bool) {
 	p, ok := nbd.PeerOf(ctx)
 	forwarded = p.TLS != nil && p.TLS.NegotiatedProtocol == ALPN
-	if !ok || p.Unix || !forwarded && !d.s.policy.Login {
+	needsCertificate := forwarded || d.s.policy.Login
+	if !ok || p.Unix || !needsCertificate {
 		return auth.Trusted(), false
 	}
 	return auth.Certificate(p.TLS), forwarded

@@ -106,7 +106,8 @@ func (s *Frontend) guardNBD(ctx context.Context, o *nbd.Options) error {
 		}
 		own.GetCertificate = supplied.GetCertificate
 	}
-	if s.policy.TLS && !s.policy.Login && (s.cfg.TLSCert == "" || own.ClientCAs == nil) {
+	lacksCertificates := s.cfg.TLSCert == "" || own.ClientCAs == nil
+	if s.policy.TLS && !s.policy.Login && lacksCertificates {
 		return fmt.Errorf("nbd is reachable from other machines: nbd-auth = open then requires --nbd-tls-cert, --nbd-tls-key and --nbd-tls-ca: %w", atoll.ErrDenied)
 	}
 	s.policy.TLS = s.policy.TLS || s.cfg.TLSCert != ""

@@ -19,7 +19,8 @@ const aliasOfDB0 = "mymaster"
 // name has a port of its own. The clients of a forbidden, renamed or removed database would otherwise write to db0.
 func (t *topology) aliasValid(ctx context.Context) (bool, error) {
 	rec, err := t.front.env.Catalog.MediumByName(ctx, aliasOfDB0)
-	if err != nil && !errors.Is(err, atoll.ErrNotExist) || err == nil && rec.Kind == catalog.KindDB {
+	taken := err == nil && rec.Kind == catalog.KindDB
+	if err != nil && !errors.Is(err, atoll.ErrNotExist) || taken {
 		return false, err
 	}
 	ports, err := t.front.env.Catalog.RedisPorts(ctx)

@@ -25,7 +25,8 @@ const askTimeout = time.Second
 // that the server's API listens on and the host that it advertises, if any.
 func ClientHost(addr, api, advertised string) string {
 	host := hostOf(addr)
-	if host == "" || net.ParseIP(host).IsUnspecified() || host == hostOf(api) && !listen.Loopback(addr) {
+	wildcard := host == "" || net.ParseIP(host).IsUnspecified()
+	if wildcard || host == hostOf(api) && !listen.Loopback(addr) {
 		return cmp.Or(advertised, hostOf(api))
 	}
 	return host
@@ -44,8 +45,8 @@ func alike(ours, theirs catalog.Sentinel) bool {
 // suits reports whether the clients of self can use another server with the same settings.
 func suits(self, other *catalog.Process) bool {
 	sameMachine := hostOf(self.Wire) == hostOf(other.Wire) || listen.Loopback(self.Wire) && listen.Loopback(other.Wire)
-	return alike(self.Sentinel, other.Sentinel) && (sameMachine || !listen.Loopback(other.Sentinel.Addr)) &&
-		!other.Challenged && !other.Duty.Leaving && self.Linked(other)
+	reachable := sameMachine || !listen.Loopback(other.Sentinel.Addr)
+	return alike(self.Sentinel, other.Sentinel) && reachable && !other.Challenged && !other.Duty.Leaving && self.Linked(other)
 }
 
 func (t *topology) process() catalog.Process {

@@ -126,9 +126,13 @@ func (f *fence) stops(thread uint32) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for pid, files := range f.stale {
-		if i := slices.IndexFunc(files, descriptor.open); i < 0 {
+		i := slices.IndexFunc(files, descriptor.open)
+		if i < 0 {
 			delete(f.stale, pid)
-		} else if f.stale[pid] = files[i:]; unix.Access(fmt.Sprintf("/proc/%d/task/%d", pid, thread), unix.F_OK) == nil {
+			continue
+		}
+		f.stale[pid] = files[i:]
+		if unix.Access(fmt.Sprintf("/proc/%d/task/%d", pid, thread), unix.F_OK) == nil {
 			return true
 		}
 	}

@@ -238,7 +238,11 @@ func (j *journal) ticket() *ticket {
 	if !j.active() || j.header.gap.Load() != 0 {
 		return nil
 	}
-	if t := j.state().Ticket; t != nil && t.Checkpoint != nil && (t.Checkpoint.Token != 0 || !t.Lease || t.Version) {
+	t := j.state().Ticket
+	if t == nil || t.Checkpoint == nil {
+		return nil
+	}
+	if t.Checkpoint.Token != 0 || !t.Lease || t.Version {
 		return t
 	}
 	return nil
@@ -411,9 +415,12 @@ func (j *journal) count(node uint64) {
 	if !known {
 		if n := len(j.freeSlots); n > 0 {
 			slot, j.freeSlots = j.freeSlots[n-1], j.freeSlots[:n-1]
-		} else if slot = j.header.holds.Add(1) - 1; slot >= maxHolds {
-			j.header.off.Store(1)
-			return
+		} else {
+			slot = j.header.holds.Add(1) - 1
+			if slot >= maxHolds {
+				j.header.off.Store(1)
+				return
+			}
 		}
 		j.slots[node] = slot
 		j.hold(slot).node.Store(node)

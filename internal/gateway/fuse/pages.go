@@ -34,7 +34,8 @@ type invalidation struct {
 
 // covers reports whether the invalidation, which may be nil, stands for one from the given offset on.
 func (i *invalidation) covers(from int64) bool {
-	return i != nil && i.from <= from && (!isClosed(i.done) || i.status.Ok())
+	inRange := i != nil && i.from <= from
+	return inRange && (!isClosed(i.done) || i.status.Ok())
 }
 
 // active reports whether notices can be sent. A recovery invalidates all pages when it ends.

@@ -108,11 +108,12 @@ func (g *remoteUserFS) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out
 	a, st := g.attr(in.NodeId)
 	has := func(bit uint32) bool { return in.Valid&bit != 0 }
 	chown := has(gofuse.FATTR_UID | gofuse.FATTR_GID)
-	toOther := has(gofuse.FATTR_UID) && in.Uid != g.owner.Uid || has(gofuse.FATTR_GID) && in.Gid != g.owner.Gid
+	otherUser := has(gofuse.FATTR_UID) && in.Uid != g.owner.Uid
+	otherGroup := has(gofuse.FATTR_GID) && in.Gid != g.owner.Gid
+	unsafeMode := a.IsDevice() || !a.IsDir() && in.Mode&fs.SetIDBits != 0
 	switch {
 	case !st.Ok():
-	case !g.keepOwners && toOther, g.keepOwners && chown && a.IsDevice(),
-		has(gofuse.FATTR_MODE) && (a.IsDevice() || !a.IsDir() && in.Mode&fs.SetIDBits != 0):
+	case !g.keepOwners && (otherUser || otherGroup), g.keepOwners && chown && a.IsDevice(), has(gofuse.FATTR_MODE) && unsafeMode:
 		st = gofuse.EPERM
 	case has(gofuse.FATTR_SIZE), g.keepOwners && chown:
 		st = g.dropPrivileges(in.NodeId)

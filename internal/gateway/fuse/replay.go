@@ -171,8 +171,8 @@ func refusal(err error) error {
 
 func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 	r, p, op := s.raw, slices.Clone(request), opcode(request) // The library modifies p.
-	if minSize := max(int(userRequestSize(op)), requestHeader); len(p) < minSize || len(before) > 0 && len(before) < replyHeader ||
-		s.client.MaxLocks > 0 && hasExtensions(p) {
+	truncated := len(p) < max(int(userRequestSize(op)), requestHeader) || len(before) > 0 && len(before) < replyHeader
+	if truncated || s.client.MaxLocks > 0 && hasExtensions(p) {
 		return nil, fmt.Errorf("request of %d bytes in a journal: %w", len(p), atoll.ErrInvalid)
 	}
 	s.entries++
@@ -242,11 +242,12 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 	if outcomeUnknown {
 		return nil, fmt.Errorf("an append may or may not have been made: %w", ErrNotResumable)
 	}
+	writesData := op == opWrite || op == opCopyRange
 	switch errno := replyError(answer); {
 	case errno == unix.EIO, errno == unix.ETIMEDOUT, errno == unix.EINTR:
 		return nil, fmt.Errorf("replay FUSE request %d: %v: %w", op, errno, atoll.ErrUnavailable)
 	case errno == unix.ESTALE && kind == kindChanging && s.deleted(node): // The index has a later deletion of the inode.
-	case errno != 0 && succeeded, (op == opWrite || op == opCopyRange) && answered && !slices.Equal(answer, before):
+	case errno != 0 && succeeded, writesData && answered && !slices.Equal(answer, before):
 		return nil, fmt.Errorf("FUSE request %d cannot be repeated (%v): %w", op, errno, ErrNotResumable)
 	}
 	return answer, nil

@@ -72,7 +72,8 @@ func kindOf(op uint32, p []byte) requestKind {
 // overwrites reports whether a request changes a file's data at a given offset.
 func overwrites(p []byte) bool {
 	op := opcode(p)
-	return op == opFallocate || op == opCopyRange || op == opWrite && !appends((*gofuse.WriteIn)(unsafe.Pointer(&p[0])))
+	writesAtOffset := op == opWrite && !appends((*gofuse.WriteIn)(unsafe.Pointer(&p[0])))
+	return op == opFallocate || op == opCopyRange || writesAtOffset
 }
 
 // asUnlock turns a refused request of flock(2) into the unlock that it amounts to, and reports whether it was one.

@@ -145,7 +145,8 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 func (r *raw) attach(o Options, client fs.ClientOptions) error {
 	r.c = r.f.Attach(client)
 	err := r.c.Admit()
-	wantsLease := o.Exclusive || !o.far && (r.f.ReadOnly() || o.sharedLease)
+	mayShareLease := !o.far && (r.f.ReadOnly() || o.sharedLease)
+	wantsLease := o.Exclusive || mayShareLease
 	r.asks = err != nil || !wantsLease || !r.c.Lease(r.recall)
 	if err == nil && o.Exclusive && r.asks {
 		err = fs.ErrMounted

@@ -198,7 +198,8 @@ func (c *remote) begin(init []byte, t *ticket) error {
 		}
 		c.guard.answered(init)
 	}
-	c.lease.Store(t != nil && t.Lease || t == nil && c.o.Exclusive)
+	resumesLease := t != nil && t.Lease
+	c.lease.Store(resumesLease || t == nil && c.o.Exclusive)
 	c.sending.Lock() // The relay expects the answer before any call.
 	s, err := newResponder(c.f, c.o, c.link(), t)
 	var answer []byte
@@ -249,10 +250,11 @@ func (c *remote) refuse(err error) {
 
 func (c *remote) control(p []byte) error {
 	m, err := parseControl(p, requestHeader)
+	resumes := m.Kind == kindResume && c.responder == nil
 	switch {
 	case err != nil:
 		return err
-	case m.Kind == kindResume && c.responder == nil && (c.guard == nil || !m.Ticket.Lease):
+	case resumes && (c.guard == nil || !m.Ticket.Lease):
 		c.leases.Store(m.Leases)
 		return c.begin(m.Ticket.Init, m.Ticket)
 	case m.Kind == kindResume || c.responder == nil:

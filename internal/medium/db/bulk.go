@@ -234,7 +234,8 @@ func (b *Bulk) addNamedRecord(name []byte, n int, position int64) ([]byte, error
 
 // named reports whether the present key has elements that come in any order.
 func (b *Bulk) named() bool {
-	return !b.packer.on && (b.row.kind == Hash || b.row.kind == Set || b.row.kind == ZSet)
+	unordered := b.row.kind == Hash || b.row.kind == Set || b.row.kind == ZSet
+	return !b.packer.on && unordered
 }
 
 // EndKey ends a key. A collection without elements is left out.

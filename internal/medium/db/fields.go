@@ -42,7 +42,8 @@ func (w *row) timesEnd() []byte { return after(collection(nil, prefixScore, w.ti
 
 // fieldPassed is Passed for a field. A snapshot must not change when a replay begins or ends.
 func (tx *Tx) fieldPassed(at int64) bool {
-	return at != 0 && (tx.Passed(at) || tx.frozen && at <= tx.now)
+	passedInSnapshot := tx.frozen && at <= tx.now
+	return at != 0 && (tx.Passed(at) || passedInSnapshot)
 }
 
 // mayBeOverdue reports whether a row is that of a hash that may have overdue fields.

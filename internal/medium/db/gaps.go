@@ -32,9 +32,10 @@ const (
 // gaps are not tracked for such keys.
 func groupOf(key []byte) []byte {
 	switch {
+	case len(key) == 0:
 	case len(key) >= collectionPrefix && (key[0] == prefixElement || key[0] == prefixScore):
 		return key[:collectionPrefix]
-	case len(key) > 0 && (key[0] == prefixRow || key[0] == prefixExpiry || key[0] == prefixGarbage || key[0] == prefixFieldsDue):
+	case key[0] == prefixRow, key[0] == prefixExpiry, key[0] == prefixGarbage, key[0] == prefixFieldsDue:
 		return key[:1]
 	}
 	return nil

@@ -92,7 +92,12 @@ func (s *Snapshot) Shared(kind Kind, name []byte) bool {
 	for other := kind + 1; s.view.db.split && other < kinds; other++ {
 		var w row
 		val := s.view.fetch(append([]byte{prefixRow, byte(other)}, name...))
-		if val != nil && (w.decode(val, false) != nil || (w.expire == 0 || w.expire > s.view.now) && !s.view.allOverdue(&w)) {
+		if val == nil {
+			continue
+		}
+		damaged := w.decode(val, false) != nil
+		expired := w.expire != 0 && w.expire <= s.view.now
+		if damaged || !expired && !s.view.allOverdue(&w) {
 			return true
 		}
 	}

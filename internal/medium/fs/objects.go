@@ -279,7 +279,8 @@ func (c *Client) affordObject(ino uint64, label string, t Target) error {
 	for _, l := range list {
 		freed := old.Nlink == 1 && !old.IsDir()
 		if l.id == Root || l.id&userBit != 0 {
-			freed = freed && !trashed && (l.id == Root || old.UID == a.UID)
+			countsOld := l.id == Root || old.UID == a.UID
+			freed = freed && !trashed && countsOld
 		}
 		blocks, files := a.Blocks, int64(1)
 		if freed {

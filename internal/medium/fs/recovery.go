@@ -144,7 +144,10 @@ func (c *Client) disturb(by *Client, patient bool) error {
 	}
 	s.noteDisturbed()
 	// Replays may run in any order, but a new change must not precede a replay.
-	if p := by.replaying(); !c.Intact() && s.crashed.Load() != 0 && (p == nil || p.caughtUp.Load() && !c.hasReplayed()) {
+	p := by.replaying()
+	lostChanges := !c.Intact() && s.crashed.Load() != 0
+	precedesReplay := func() bool { return p == nil || p.caughtUp.Load() && !c.hasReplayed() }
+	if lostChanges && precedesReplay() {
 		return c.revoke()
 	}
 	return c.join()
@@ -161,7 +164,8 @@ func (s *recoverable) noteDisturbed() {
 // that wants a lock or the lease: they may have locks that the table lacks.
 func (c *Client) awaitCrashed() error {
 	for _, o := range c.f.clients.all() {
-		if o.session == nil || o.session.crashed.Load() == 0 || o.Intact() && !o.HasLease() {
+		crashed := o.session != nil && o.session.crashed.Load() != 0
+		if !crashed || o.Intact() && !o.HasLease() {
 			continue
 		}
 		if err := o.awaitRecovery(); err != nil {
@@ -351,7 +355,8 @@ func (c *Client) Checkpoint(ctx context.Context, dirty bool, informed func() boo
 		quiet = false
 		s.disturbed.Store(true) // The other client's change may last until the next checkpoint has begun.
 	}
-	renew := s.token.Load() == 0 && (!c.HasLease() || quiet && !f.locks.hasOthers(c) && informed())
+	undisturbed := func() bool { return quiet && !f.locks.hasOthers(c) && informed() }
+	renew := s.token.Load() == 0 && (!c.HasLease() || undisturbed())
 	if dirty || renew {
 		if err := f.Sync(ctx); err != nil {
 			return Checkpoint{}, err

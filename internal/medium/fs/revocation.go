@@ -61,7 +61,8 @@ func (c *Client) entryKeys(dir uint64, name string, mustBeEmpty bool) []LeaseKey
 // revokeForRename is revokeLeases for a rename, unless that is bound to fail.
 func (c *Client) revokeForRename(from, to LeaseKey, m *move) {
 	source, target := c.entryKeys(from.Ino, from.Name, m.empty), c.entryKeys(to.Ino, to.Name, !m.exchange)
-	if source == nil || target == nil || m.noReplace && len(target) > 1 {
+	nameTaken := m.noReplace && len(target) > 1
+	if source == nil || target == nil || nameTaken {
 		source, target = nil, nil
 	}
 	c.revokeLeases(append(source, target...)...)
@@ -160,8 +161,9 @@ func (t *leaseTable) changed(by uint64, ch Change) {
 	for _, l := range t.beginRevocations(by, keys) {
 		t.late = append(t.late, lateRevocation{by, l})
 	}
+	contentChanged := ch.Data || ch.Parent != 0
 	for id, h := range t.holders {
-		if l := h.leases[keys[0]]; l != nil && id != by && (ch.Data || ch.Parent != 0) {
+		if l := h.leases[keys[0]]; l != nil && id != by && contentChanged {
 			l.outdated = true
 		}
 	}

@@ -399,7 +399,8 @@ func (f *FS) expireSessions(now time.Time) {
 		if age < MaxOutage && !c.HasLease() {
 			age = min(age, served)
 		}
-		return age > 2*MaxPause || s.wanted && min(age, served) > atoll.MountLockGrace || s.overflow.Load()
+		blocksOthers := s.wanted && min(age, served) > atoll.MountLockGrace
+		return age > 2*MaxPause || blocksOthers || s.overflow.Load()
 	})
 	f.dropCrashed(func(c *Client) bool {
 		lostAt := c.session.lostAt.Load()

@@ -34,7 +34,9 @@ func witnessKey() []byte {
 // follows reports whether this is the first opening of the working state after that of an epoch.
 func (f *FS) follows(medium, epoch uint64) bool {
 	since := f.opts.Epoch - epoch
-	return !f.opts.Restored && medium == f.opts.Medium && (since == 1 || f.unopened && since > 1 && since <= maxFailedOpens)
+	afterFailedOpens := f.unopened && since > 1 && since <= maxFailedOpens
+	consecutive := since == 1 || afterFailedOpens
+	return !f.opts.Restored && medium == f.opts.Medium && consecutive
 }
 
 // Parked sessions: "atollmnt", then unsigned varints. A list or a text begins with its length.

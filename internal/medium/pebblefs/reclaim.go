@@ -105,7 +105,8 @@ func (x *Index) planReclaim(m *pebble.Metrics) (freeing int64, again bool) {
 	}
 	due := now.Sub(r.last) >= reclaimQuiet || now.Sub(r.first) >= reclaimDelay
 	rested := now.Sub(r.ended) >= min(4*r.took, reclaimDelay)
-	if (short || due && rested) && now.Sub(r.ended) >= upkeepTick && now.UnixNano() >= u.retryAt.Load() {
+	wanted := short || due && rested
+	if wanted && now.Sub(r.ended) >= upkeepTick && now.UnixNano() >= u.retryAt.Load() {
 		done := make(chan pass, 1)
 		r.first, r.done = time.Time{}, done
 		u.wg.Go(func() {

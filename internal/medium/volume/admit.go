@@ -169,7 +169,8 @@ func (v *Volume) admitWrite(ctx context.Context, off, n int64) (booked int64, er
 		return n, nil
 	}
 	err = v.awaitAdmission(ctx, n, func() int64 { return v.book(n, 0) })
-	if err == nil || ctx.Err() == nil && v.isMetadata(ctx, off, n) && v.book(n, v.overdraft(n)) <= 0 {
+	mayOverdraw := err != nil && ctx.Err() == nil && v.isMetadata(ctx, off, n)
+	if err == nil || mayOverdraw && v.book(n, v.overdraft(n)) <= 0 {
 		return n, nil
 	}
 	return 0, err

@@ -66,7 +66,8 @@ func (v *Volume) batchable(list []Run) (parts []pageRange, bytes int64) {
 	for i, r := range list {
 		n := int64(len(r.Data))
 		parts[i], bytes = r.pages(), bytes+n
-		if r.Buf == nil || n == 0 || (r.Off|n)%atoll.BlockSize != 0 || i > 0 && parts[i].overlaps(parts[i-1]) ||
+		overlaps := i > 0 && parts[i].overlaps(parts[i-1])
+		if r.Buf == nil || n == 0 || (r.Off|n)%atoll.BlockSize != 0 || overlaps ||
 			v.check("write", r.Off, n, true) != nil || !v.pages.ready(parts[i].from, uint64(n/atoll.BlockSize)) {
 			return nil, 0
 		}

@@ -22,7 +22,8 @@ func (v *Volume) indexPages() uint64 {
 // shortage is on another disk class than the one that would take the data.
 func (v *Volume) recodesInHurry(s stock) bool {
 	m, ok := v.store.(onMedium)
-	return ok && m.SharesClasses() && (!s.clean() || m.Info().Policy.ColdClass != "")
+	sharesClasses := ok && m.SharesClasses()
+	return sharesClasses && (!s.clean() || m.Info().Policy.ColdClass != "")
 }
 
 // prepareClasses lets Miscoded and Uncoded list the segments that belong on another disk class by now.

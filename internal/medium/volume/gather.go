@@ -27,7 +27,8 @@ func gathererOf(s Reader) gatherer {
 
 // gatherRuns is gather for the pages of runs.
 func (v *Volume) gatherRuns(ctx context.Context, p pageNo, dst []byte, locs []atoll.Location, runs []readRun) (done bool, err error) {
-	if v.gatherer == nil || len(runs) == 0 || len(runs) == 1 && runs[0].to-runs[0].from < gatherRun {
+	oneShortRun := len(runs) == 1 && runs[0].to-runs[0].from < gatherRun
+	if v.gatherer == nil || len(runs) == 0 || oneShortRun {
 		return false, nil
 	}
 	wanted := make([]atoll.Location, len(locs))
