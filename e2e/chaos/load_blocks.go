@@ -21,14 +21,14 @@ func (l *Load) addBlocks(ctx context.Context, seed uint64) error {
 	}
 	for i, s := range []*Server{l.c.Servers[1], l.c.Servers[3]} {
 		l.add("writeback volume", s, 20*time.Millisecond, &blockClient{
-			c: l.c, at: s, volume: writebackVolume, seed: seed, first: i * blocksEach, rng: rand.New(rand.NewPCG(seed, uint64(i))),
+			volumeConn: volumeConn{c: l.c, at: s, volume: writebackVolume}, seed: seed, first: i * blocksEach, rng: rand.New(rand.NewPCG(seed, uint64(i))),
 		})
 	}
 	if _, err := l.c.Servers[0].Atoll(ctx, "volume", "create", guestVolume, "16M"); err != nil {
 		return err
 	}
 	l.add("guest's volume", l.c.Servers[1], 50*time.Millisecond, &blockClient{
-		c: l.c, at: l.c.Servers[1], volume: guestVolume, guest: true, seed: seed, rng: rand.New(rand.NewPCG(seed, 2)),
+		volumeConn: volumeConn{c: l.c, at: l.c.Servers[1], volume: guestVolume}, guest: true, seed: seed, rng: rand.New(rand.NewPCG(seed, 2)),
 	})
 	return nil
 }
@@ -37,14 +37,11 @@ func (l *Load) addBlocks(ctx context.Context, seed uint64) error {
 // It stays with one gateway, so a write that it abandoned must never come back
 // over a later one that was flushed.
 type blockClient struct {
-	c      *Cluster
-	at     *Server
-	volume string
+	volumeConn
 	guest  bool // A guest reconnects without replay, as QEMU does, so it relies on every acknowledged write and needs no flush.
 	seed   uint64
 	first  int
 	rng    *rand.Rand
-	conn   *nbd.Client
 	stamp  uint64
 	blocks [blocksEach]cell
 }
@@ -54,14 +51,22 @@ func (c *Cluster) dialVolume(ctx context.Context, s *Server, name string) (*nbd.
 	return nbd.Dial(ctx, c.URI(s, name), nbd.DialOptions{TLS: c.keys.client, DialContext: c.Clients.Dial})
 }
 
-func (b *blockClient) connect(ctx context.Context) (err error) {
+// volumeConn is a connection to a volume that is made on demand.
+type volumeConn struct {
+	c      *Cluster
+	at     *Server
+	volume string
+	conn   *nbd.Client
+}
+
+func (b *volumeConn) connect(ctx context.Context) (err error) {
 	if b.conn == nil {
 		b.conn, err = b.c.dialVolume(ctx, b.at, b.volume)
 	}
 	return err
 }
 
-func (b *blockClient) disconnect() {
+func (b *volumeConn) disconnect() {
 	if b.conn != nil {
 		b.conn.Close()
 		b.conn = nil

@@ -39,7 +39,7 @@ func (l *Load) AddRoaming(ctx context.Context, seed uint64) (moves *[2]atomic.In
 			return nil, err
 		}
 	}
-	blocks := &extentClient{blockClient: blockClient{c: l.c, at: first, volume: roamingVolume, seed: seed}}
+	blocks := &extentClient{blockClient: blockClient{volumeConn: volumeConn{c: l.c, at: first, volume: roamingVolume}, seed: seed}}
 	keys := &pollingClient{counterClient{redisConn: redisConn{at: first, db: roamingNumber}}}
 	moves = new([2]atomic.Int64)
 	for i, r := range []*roamer{{workload: blocks, medium: roamingVolume, at: &blocks.at}, {workload: keys, medium: roamingDatabase, at: &keys.at}} {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
@@ -34,7 +33,7 @@ func (n *Nemesis) brim(ctx context.Context) (string, undo, error) {
 			return "", nil, err
 		}
 	}
-	f := &filler{c: n.c, at: n.any(n.c.Servers), rng: rand.New(rand.NewPCG(n.rng.Uint64(), 0))}
+	f := &filler{volumeConn: volumeConn{c: n.c, at: n.any(n.c.Servers), volume: fillerVolume}, rng: rand.New(rand.NewPCG(n.rng.Uint64(), 0))}
 	if _, err := f.at.Atoll(ctx, "volume", "create", fillerVolume, "4G", "--cache", "writethrough"); err != nil {
 		return "", nil, err
 	}
@@ -106,10 +105,8 @@ func (s *Server) leaveFree(bytes int64) error {
 
 // filler writes a volume from its start.
 type filler struct {
-	c        *Cluster
-	at       *Server
+	volumeConn
 	rng      *rand.Rand
-	conn     *nbd.Client
 	chunks   int64 // chunks counts the chunks that were written.
 	refusals int
 }
@@ -118,14 +115,11 @@ type filler struct {
 func (f *filler) call(ctx context.Context, request func(context.Context) error) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if f.conn == nil {
-		if f.conn, err = f.c.dialVolume(ctx, f.at, fillerVolume); err != nil {
-			return err
-		}
+	if err := f.connect(ctx); err != nil {
+		return err
 	}
 	if err = request(ctx); err != nil && !errors.Is(err, atoll.ErrNoSpace) {
-		f.conn.Close()
-		f.conn = nil
+		f.disconnect()
 	}
 	return err
 }
@@ -147,11 +141,7 @@ func (f *filler) fill(ctx context.Context) error {
 // hover trims a few MiB and fills again until ctx ends. A trim that is refused
 // for lack of space is an error.
 func (f *filler) hover(ctx context.Context) error {
-	defer func() {
-		if f.conn != nil {
-			f.conn.Close()
-		}
-	}()
+	defer f.disconnect()
 	for retry.Sleep(ctx, 500*time.Millisecond) == nil {
 		off, size := f.rng.Int64N(f.chunks+1)*fillerChunk, (1+f.rng.Int64N(8))*fillerChunk
 		err := f.call(ctx, func(ctx context.Context) error { return f.conn.Trim(ctx, off, size, true) })

@@ -14,7 +14,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	sdk "github.com/atollstore/atoll"
-	"github.com/atollstore/atoll/internal/gateway/nbd"
 )
 
 // A registerConn reaches one register. It connects when it is used, and never retries.
@@ -38,7 +37,7 @@ func parseRegister(value []byte) (uint64, error) {
 func (r *Registers) conn(medium string, s *Server) registerConn {
 	switch medium {
 	case registerVolume:
-		return &blockConn{c: r.c, at: s, offset: int64(r.round) * blockBytes % (16 << 20)}
+		return &blockConn{volumeConn: volumeConn{c: r.c, at: s, volume: registerVolume}, offset: int64(r.round) * blockBytes % (16 << 20)}
 	case registerDatabase:
 		return &keyConn{pool: redisConn{at: s}, key: strconv.Itoa(r.round)}
 	}
@@ -47,17 +46,8 @@ func (r *Registers) conn(medium string, s *Server) registerConn {
 
 // blockConn reaches a block over NBD.
 type blockConn struct {
-	c      *Cluster
-	at     *Server
+	volumeConn
 	offset int64
-	conn   *nbd.Client
-}
-
-func (b *blockConn) connect(ctx context.Context) (err error) {
-	if b.conn == nil {
-		b.conn, err = b.c.dialVolume(ctx, b.at, registerVolume)
-	}
-	return err
 }
 
 func (b *blockConn) read(ctx context.Context) ([]byte, error) {
@@ -73,13 +63,6 @@ func (b *blockConn) write(ctx context.Context, value []byte) error {
 		return err
 	}
 	return b.conn.WriteAt(ctx, value, b.offset, false)
-}
-
-func (b *blockConn) disconnect() {
-	if b.conn != nil {
-		_ = b.conn.Close()
-		b.conn = nil
-	}
 }
 
 // keyConn reaches a key over the Redis protocol.

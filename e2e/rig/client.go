@@ -46,8 +46,7 @@ func (s *Server) Atoll(ctx context.Context, args ...string) (string, error) {
 	var out, errOut bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errOut
 	err := cmd.Run()
-	var exit *exec.ExitError
-	if ctx.Err() == nil && errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && ctx.Err() == nil {
 		return out.String(), &Exit{args, exit.ExitCode(), out.String(), errOut.String()}
 	}
 	if err != nil {
