@@ -48,13 +48,7 @@ type AlertLog struct {
 
 // AlertLog returns the record, which is empty if there is none.
 func (c *Catalog) AlertLog(ctx context.Context) (l AlertLog, err error) {
-	ctx, done := bound(ctx)
-	defer done()
-	got, err := c.read(ctx, keyAlerts)
-	if err == nil && got[0].Mod != 0 {
-		l.Rev = got[0].Mod
-		err = decode(got[0], &l)
-	}
+	l.Rev, err = c.readOptional(ctx, keyAlerts, &l)
 	if err != nil {
 		return AlertLog{}, fmt.Errorf("read the webhook's alerts: %w", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -27,10 +28,8 @@ func (c *Catalog) WriteBackup(ctx context.Context, file io.WriterAt) error {
 	fmt.Fprintf(z, `{"cluster":"%v","taken":"%s","keys":[`, c.State().Cluster.ID, now().Format(time.RFC3339Nano))
 	separator := ""
 	rev, err := c.walk(ctx, Scan{Prefix: root}, true, func(page []KeyValue) error {
-		for _, kv := range page {
-			if kv.Key == keyRestored {
-				return fmt.Errorf("it is being reconciled with the nodes: %w", atoll.ErrUnavailable)
-			}
+		if slices.ContainsFunc(page, func(kv KeyValue) bool { return kv.Key == keyRestored }) {
+			return fmt.Errorf("it is being reconciled with the nodes: %w", atoll.ErrUnavailable)
 		}
 		for _, key := range backupKeys(page) {
 			fmt.Fprint(z, separator)

@@ -83,8 +83,7 @@ func (c *Catalog) ClearDefect(ctx context.Context, k DefectKey) error {
 	if _, is := c.State().Defects[k]; !is {
 		return nil
 	}
-	key := defectKey(k)
-	return c.changeState(ctx, "", Txn{If: []Cmp{{Key: key, Kind: IfExists}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
+	return c.removeRecord(ctx, defectKey(k))
 }
 
 // changeState commits a transaction whose condition may fail, and waits for State to show it.

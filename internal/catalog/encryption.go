@@ -56,13 +56,7 @@ func (s *Session) SetKeys(ctx context.Context, ids []crypt.KeyID) error {
 
 // Encryption reads the current encryption record from etcd; State may lag behind it.
 func (c *Catalog) Encryption(ctx context.Context) (e Encryption, err error) {
-	ctx, done := bound(ctx)
-	defer done()
-	got, err := c.read(ctx, keyEncryption)
-	if err == nil && got[0].Mod != 0 {
-		e.Rev = got[0].Mod
-		err = decode(got[0], &e)
-	}
+	e.Rev, err = c.readOptional(ctx, keyEncryption, &e)
 	if err != nil {
 		return Encryption{}, fmt.Errorf("read the cluster's key id: %w", err)
 	}

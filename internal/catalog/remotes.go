@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -138,16 +139,22 @@ func (c *Catalog) RemoveRemote(ctx context.Context, name string) error {
 }
 
 func (c *Catalog) readRecord(ctx context.Context, key string, into any) error {
+	rev, err := c.readOptional(ctx, key, into)
+	if err == nil && rev == 0 {
+		return atoll.ErrNotExist
+	}
+	return err
+}
+
+// readOptional decodes a record if it exists, and returns its revision or 0.
+func (c *Catalog) readOptional(ctx context.Context, key string, into any) (rev int64, err error) {
 	ctx, done := bound(ctx)
 	defer done()
 	got, err := c.read(ctx, key)
-	if err != nil {
-		return err
+	if err != nil || got[0].Mod == 0 {
+		return 0, err
 	}
-	if got[0].Mod == 0 {
-		return atoll.ErrNotExist
-	}
-	return decode(got[0], into)
+	return got[0].Mod, decode(got[0], into)
 }
 
 func (c *Catalog) removeRecord(ctx context.Context, key string) error {
@@ -197,28 +204,16 @@ func changeRecord[T any](ctx context.Context, c *Catalog, key string, needs []st
 
 // cloneRemotes copies the maps of remotes that the events are going to change.
 func (v *view) cloneRemotes(events []KeyEvent) {
-	var remotes, copies, jobs, rules, mirrors bool
-	for _, ev := range events {
-		remotes = remotes || strings.HasPrefix(ev.Key, remotePrefix)
-		copies = copies || strings.HasPrefix(ev.Key, remoteCopyPrefix)
-		jobs = jobs || strings.HasPrefix(ev.Key, remoteJobPrefix)
-		rules = rules || strings.HasPrefix(ev.Key, remoteRulePrefix)
-		mirrors = mirrors || strings.HasPrefix(ev.Key, mirrorPrefix)
-	}
-	if rules {
-		v.RemoteRules = maps.Clone(v.RemoteRules)
-	}
-	if mirrors {
-		v.Mirrors = maps.Clone(v.Mirrors)
-	}
-	if remotes {
-		v.Remotes = maps.Clone(v.Remotes)
-	}
-	if copies {
-		v.RemoteCopies = maps.Clone(v.RemoteCopies)
-	}
-	if jobs {
-		v.RemoteJobs = maps.Clone(v.RemoteJobs)
+	cloneIfChanged(&v.RemoteRules, remoteRulePrefix, events)
+	cloneIfChanged(&v.Mirrors, mirrorPrefix, events)
+	cloneIfChanged(&v.Remotes, remotePrefix, events)
+	cloneIfChanged(&v.RemoteCopies, remoteCopyPrefix, events)
+	cloneIfChanged(&v.RemoteJobs, remoteJobPrefix, events)
+}
+
+func cloneIfChanged[K comparable, T any](records *map[K]T, prefix string, events []KeyEvent) {
+	if slices.ContainsFunc(events, func(ev KeyEvent) bool { return strings.HasPrefix(ev.Key, prefix) }) {
+		*records = maps.Clone(*records)
 	}
 }
 

@@ -20,7 +20,7 @@ func (c *Catalog) SetCodeWanted(ctx context.Context, code Code, wanted bool) err
 
 func (c *Catalog) setWanted(ctx context.Context, key string, wanted bool) error {
 	if !wanted {
-		return c.changeState(ctx, "", Txn{If: []Cmp{{Key: key, Kind: IfExists}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
+		return c.removeRecord(ctx, key)
 	}
 	w := c.mark()
 	return c.changeState(ctx, w, Txn{If: []Cmp{{Key: key}}, Then: []Op{{Key: key, Value: encode(w, nil)}}, Read: []string{key}})

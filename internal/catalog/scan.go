@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,9 +55,7 @@ func (c *Catalog) walk(ctx context.Context, all Scan, pinned bool, fn func([]Key
 		if err != nil {
 			return 0, err
 		}
-		if first == 0 {
-			first = rev
-		}
+		first = cmp.Or(first, rev)
 		seen += len(page)
 		if len(page) < next.Limit || seen == all.Limit {
 			return first, nil

@@ -143,15 +143,12 @@ func (c *Catalog) splitCopyset(ctx context.Context, set Copyset) (rest, half Cop
 // nextCopyset returns an unused id, and the start of a transaction that takes it.
 func (c *Catalog) nextCopyset(ctx context.Context, w string) (atoll.CopysetID, Txn, error) {
 	var last atoll.CopysetID
-	got, err := c.read(ctx, keyLastSet)
-	if err == nil && got[0].Mod != 0 {
-		err = decode(got[0], &last)
-	}
+	rev, err := c.readOptional(ctx, keyLastSet, &last)
 	if err != nil {
 		return 0, Txn{}, err
 	}
 	return last + 1, Txn{
-		If:   []Cmp{{Key: keyLastSet, Rev: got[0].Mod}},
+		If:   []Cmp{{Key: keyLastSet, Rev: rev}},
 		Then: []Op{{Key: keyLastSet, Value: encode(w, last+1)}},
 	}, nil
 }
