@@ -22,7 +22,7 @@ type Cause struct {
 // explain stands beneath the first of them. media is nil if the media were not counted.
 // It is a pure function.
 func Causes(st *catalog.State, problems []catalog.Problem, media *MediaCount) []Cause {
-	t := &tree{st: st, rest: slices.Clone(problems)}
+	t := &tree{st: st, rest: slices.Clone(problems), nodes: map[*Cause][]atoll.NodeID{}}
 	t.losses()
 	t.servers()
 	t.disks()
@@ -81,9 +81,6 @@ func hasCode(codes ...string) func(catalog.Problem) bool {
 func (t *tree) add(p catalog.Problem, unreadable ...atoll.NodeID) *Cause {
 	c := &Cause{Problem: p}
 	t.causes = append(t.causes, c)
-	if t.nodes == nil {
-		t.nodes = map[*Cause][]atoll.NodeID{}
-	}
 	t.nodes[c] = unreadable
 	return c
 }

@@ -45,6 +45,15 @@ func (h *judge) defects() {
 	}
 }
 
+func countDefects(st *catalog.State, code catalog.DefectCode) (n int) {
+	for key := range st.Defects {
+		if key.Code == code {
+			n++
+		}
+	}
+	return n
+}
+
 // DefectsOf returns the problems that are recorded for one medium.
 func DefectsOf(st *catalog.State, id atoll.MediumID) (out []catalog.Problem) {
 	for key, d := range st.Defects {

@@ -113,12 +113,7 @@ func (a *Absence) judgeData(rest *catalog.State, nodes []atoll.NodeID) {
 	if writableNodes(rest) < clusterMinimum(rest) {
 		a.Obstacles = append(a.Obstacles, "without it, writes would wait for the cluster's min-replicas")
 	}
-	incomplete := 0
-	for key := range rest.Defects {
-		if key.Code == catalog.DefectIncomplete {
-			incomplete++
-		}
-	}
+	incomplete := countDefects(rest, catalog.DefectIncomplete)
 	if incomplete > 0 { // The host may have the only replica of some segment.
 		a.Obstacles = append(a.Obstacles, fmt.Sprintf("%d %s replicas that repair has yet to make", incomplete, plural(incomplete, "medium lacks", "media lack")))
 	}

@@ -14,12 +14,7 @@ import (
 // while its nodes can come back. It is a pure function.
 func Durability(st *catalog.State, problems []catalog.Problem) string {
 	has := func(codes ...string) bool { return slices.ContainsFunc(problems, hasCode(codes...)) }
-	damaged := 0
-	for key := range st.Defects {
-		if key.Code == catalog.DefectDamaged {
-			damaged++
-		}
-	}
+	damaged := countDefects(st, catalog.DefectDamaged)
 	spare, removed := atoll.MaxShards, false
 	for _, set := range st.Copysets {
 		removed = removed || lostByRemoval(st, set)
