@@ -87,10 +87,7 @@ func dialFar(ctx context.Context, n *route.Remote, q farRequest) (net.Conn, erro
 	stop := context.AfterFunc(ctx, func() { _ = conn.NetConn().Close() })
 	defer stop()
 	var r farReply
-	text, err := json.Marshal(q)
-	if err == nil {
-		_, err = conn.Write(append(text, '\n'))
-	}
+	err = json.NewEncoder(conn).Encode(q)
 	if err == nil {
 		err = readLine(conn, &r)
 	}
@@ -148,10 +145,7 @@ func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
 	} else {
 		defer visit.Leave()
 	}
-	text, jerr := json.Marshal(r)
-	if jerr == nil {
-		_, jerr = conn.Write(append(text, '\n'))
-	}
+	jerr := json.NewEncoder(conn).Encode(r)
 	if err != nil || jerr != nil {
 		return cmpErr(err, jerr)
 	}

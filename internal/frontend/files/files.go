@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -272,11 +273,8 @@ func (d *fileGateway) FileVersions(ctx context.Context, name string) ([]webfiles
 		if v.Deleting || v.Internal {
 			continue
 		}
-		x := webfiles.Version{Name: v.Name, Memo: v.Memo, Time: v.Time.AsTime()}
-		if x.Name == "" {
-			x.Name = strconv.FormatUint(v.Number, 10)
-		}
-		out = append(out, x)
+		name := cmp.Or(v.Name, strconv.FormatUint(v.Number, 10))
+		out = append(out, webfiles.Version{Name: name, Memo: v.Memo, Time: v.Time.AsTime()})
 	}
 	return out, nil
 }

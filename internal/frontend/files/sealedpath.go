@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -88,9 +89,7 @@ func (m *fileMount) stored() mountRecord {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.mountRecord
-	if m.sealed != "" {
-		r.Path = m.sealed
-	}
+	r.Path = cmp.Or(m.sealed, r.Path)
 	return r
 }
 

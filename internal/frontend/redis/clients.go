@@ -15,11 +15,8 @@ import (
 func (s *Frontend) Clients(ctx context.Context, rec catalog.Medium) (out []*atollv1.Client, err error) {
 	all, err := s.gateway.Clients(ctx)
 	for _, c := range all {
-		if c.User == trusted {
-			c.User = catalog.Root
-		}
 		if name, version, _ := naming.SplitName(request(c.User, c.Database).Name); name == rec.Name && !atoll.IsCopyName(c.Database) {
-			out = append(out, &atollv1.Client{Protocol: "redis", Address: c.Peer, User: c.User, Name: c.Name, Version: version, Since: timestamppb.New(c.Since)})
+			out = append(out, &atollv1.Client{Protocol: "redis", Address: c.Peer, User: accountOf(c.User), Name: c.Name, Version: version, Since: timestamppb.New(c.Since)})
 		}
 	}
 	return out, err

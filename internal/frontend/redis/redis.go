@@ -125,10 +125,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 }
 
 func (s *Frontend) noteFlush(user, addr, name string) {
-	if user == trusted {
-		user = catalog.Root
-	}
-	s.env.Events.NoteFlush(api.Origin{User: user, Address: addr}, request(user, name).Name)
+	s.env.Events.NoteFlush(api.Origin{User: accountOf(user), Address: addr}, request(user, name).Name)
 }
 
 // peers returns the other servers, any of which may publish messages.
@@ -178,11 +175,17 @@ func (s *Frontend) listenSentinel() (*listen.Listener, error) {
 // log in at servers of an older release: root.
 const trusted = "default"
 
+// accountOf returns the name that a Redis user has in the catalog.
+func accountOf(user string) string {
+	if user == trusted {
+		return catalog.Root
+	}
+	return user
+}
+
 // redisLogin checks a password of one of Atoll's users.
 func (s *Frontend) redisLogin(ctx context.Context, user, password string) (resp.User, error) {
-	if user == trusted {
-		user = catalog.Root
-	}
+	user = accountOf(user)
 	who, err := s.env.Auth.Login(ctx, user, password)
 	if err == nil && who.Viewer {
 		err = auth.RefuseViewer(user)
@@ -196,9 +199,7 @@ func (s *Frontend) redisLogin(ctx context.Context, user, password string) (resp.
 // request builds the routing request for a user's database. The numbered databases of root are db0 to db15; those of
 // other users lie in a directory with the user's name.
 func request(user, name string) route.Request {
-	if user == trusted {
-		user = catalog.Root
-	}
+	user = accountOf(user)
 	credential := auth.LoggedIn(user)
 	if path, _, _ := strings.Cut(name, "@"); resp.Numbered(path) {
 		credential = credential.OwnOnly()

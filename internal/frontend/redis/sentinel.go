@@ -156,10 +156,8 @@ func (t *topology) usableDatabases(ctx context.Context, user string) ([]catalog.
 func (t *topology) allDatabases(ctx context.Context) ([]catalog.Medium, error) {
 	list, err, _ := t.listing.Do("", func() (any, error) {
 		var list []catalog.Medium
-		err := t.front.env.Catalog.EachMedium(ctx, "", func(m catalog.Medium) {
-			if m.Kind == catalog.KindDB {
-				list = append(list, catalog.Medium{ID: m.ID, Name: m.Name, Owner: m.Owner, State: m.State})
-			}
+		err := t.front.env.Catalog.EachMedium(ctx, catalog.KindDB, func(m catalog.Medium) {
+			list = append(list, catalog.Medium{ID: m.ID, Name: m.Name, Owner: m.Owner, State: m.State})
 		})
 		return list, err
 	})
