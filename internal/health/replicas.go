@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -106,17 +107,21 @@ func (a *ReplicaAudit) Run(ctx context.Context, st *catalog.State) error {
 // reviseClasses makes the catalog list exactly what media ask of disk classes.
 func (a *ReplicaAudit) reviseClasses(ctx context.Context, st *catalog.State, media []catalog.Medium) error {
 	needed := map[catalog.ClassNeed]bool{}
-	for need := range st.Classes {
-		needed[need] = false
-	}
 	for _, m := range media {
 		for _, need := range m.Policy.ClassNeeds() {
 			needed[need] = true
 		}
 	}
-	for need, is := range needed {
-		if st.Classes[need] != is {
-			if err := a.s.cat.SetClassNeeded(ctx, need, is); err != nil {
+	return reviseSet(ctx, st.Classes, needed, a.s.cat.SetClassNeeded)
+}
+
+// reviseSet calls set for each key in which recorded and wanted differ.
+func reviseSet[K comparable](ctx context.Context, recorded, wanted map[K]bool, set func(context.Context, K, bool) error) error {
+	keys := maps.Clone(wanted)
+	maps.Copy(keys, recorded)
+	for key := range keys {
+		if recorded[key] != wanted[key] {
+			if err := set(ctx, key, wanted[key]); err != nil {
 				return err
 			}
 		}
@@ -128,9 +133,6 @@ func (a *ReplicaAudit) reviseClasses(ctx context.Context, st *catalog.State, med
 // and node removal depend on that list.
 func (a *ReplicaAudit) reviseCodes(ctx context.Context, st *catalog.State, media []catalog.Medium) error {
 	wanted := map[catalog.Code]bool{}
-	for code := range st.Codes {
-		wanted[code] = false
-	}
 	for _, m := range media {
 		if code := m.Policy.SealedCode(); code.Data > 0 {
 			wanted[code] = true
@@ -139,14 +141,7 @@ func (a *ReplicaAudit) reviseCodes(ctx context.Context, st *catalog.State, media
 			wanted[code] = true
 		}
 	}
-	for code, want := range wanted {
-		if st.Codes[code] != want {
-			if err := a.s.cat.SetCodeWanted(ctx, code, want); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	return reviseSet(ctx, st.Codes, wanted, a.s.cat.SetCodeWanted)
 }
 
 // revise changes a medium's policy from old to p. It returns ErrConflict if the policy has changed.
