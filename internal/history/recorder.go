@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/periodic"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 const (
@@ -47,8 +50,7 @@ type Recorder struct {
 	path    string
 	step    time.Duration
 	log     *slog.Logger
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup
+	stop    func() error
 
 	// Only the sampling goroutine uses the next two fields.
 	counters map[run]counters
@@ -83,18 +85,14 @@ func Start(o Options) *Recorder {
 	}
 	r.mu.samples = samples.trim(time.Now())
 	r.sample(time.Now(), r.floor(time.Now()))
-	ctx, cancel := context.WithCancel(context.Background())
-	r.cancel = cancel
-	r.wg.Go(func() { r.record(ctx) })
+	r.stop = periodic.Start(context.Background(), r.record)
 	return r
 }
 
 // Close stops recording and saves the history. A failure to save it is only logged.
 func (r *Recorder) Close() error {
-	r.cancel()
-	r.wg.Wait()
-	r.save()
-	return nil
+	defer r.save()
+	return r.stop()
 }
 
 // floor returns the beginning of the step that t is in.
@@ -104,14 +102,7 @@ func (r *Recorder) floor(t time.Time) time.Time {
 
 // record publishes at the beginning of each step, and samples in its middle.
 func (r *Recorder) record(ctx context.Context) {
-	wait := func(d time.Duration) bool {
-		select {
-		case <-ctx.Done():
-			return false
-		case <-time.After(min(d, r.step)):
-			return true
-		}
-	}
+	wait := func(d time.Duration) bool { return retry.Sleep(ctx, min(d, r.step)) == nil }
 	for saved := time.Now(); ; {
 		begins := r.floor(time.Now()).Add(r.step)
 		if !wait(time.Until(begins)) {
@@ -173,11 +164,7 @@ func (r *Recorder) count(st *catalog.State, now time.Time) (rise catalog.Activit
 		}
 		r.counters[key] = counters{before.Plus(own), now}
 	}
-	for key, c := range r.counters {
-		if now.Sub(c.seen) > Keep {
-			delete(r.counters, key)
-		}
-	}
+	maps.DeleteFunc(r.counters, func(_ run, c counters) bool { return now.Sub(c.seen) > Keep })
 	return rise
 }
 
