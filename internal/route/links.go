@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/periodic"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 const (
@@ -103,27 +105,11 @@ func (t *linkTable) broken() (addresses []string) {
 // WatchLinks probes the other servers, publishes the results, and hands media over while another
 // server is better connected. The caller already serves its API and AnswerProbes.
 func (rt *Router) WatchLinks(ctx context.Context) (stop func() error) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() { rt.probeAll(ctx) })
-	wg.Go(func() { rt.publishLinks(ctx) })
-	wg.Go(func() { rt.giveWay(ctx) })
-	return func() error {
-		cancel()
-		wg.Wait()
-		return nil
-	}
+	return periodic.Start(ctx, rt.probeAll, rt.publishLinks, rt.giveWay)
 }
 
 // nextRound waits for linksEvery, and reports whether ctx is still live.
-func nextRound(ctx context.Context) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(linksEvery):
-		return true
-	}
-}
+func nextRound(ctx context.Context) bool { return retry.Sleep(ctx, linksEvery) == nil }
 
 // probeAll runs a prober for each address of the other servers until ctx ends.
 func (rt *Router) probeAll(ctx context.Context) {
