@@ -3,6 +3,7 @@ package maintenance
 import (
 	"context"
 	"errors"
+	"maps"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -88,11 +89,7 @@ func (h *Shedder) Look(ctx context.Context, now time.Time) error {
 	if i < 0 {
 		return nil
 	}
-	for name, at := range h.moved {
-		if now.Sub(at) >= shedAgain {
-			delete(h.moved, name)
-		}
-	}
+	maps.DeleteFunc(h.moved, func(_ string, at time.Time) bool { return now.Sub(at) >= shedAgain })
 	h.moved[media[i]] = now
 	_, err = c.Volumes.MoveVolume(ctx, &atollv1.MoveVolumeRequest{Name: media[i], To: to.ID.String()})
 	if errors.Is(err, atoll.ErrBusy) {
