@@ -2,6 +2,7 @@ package fs
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 )
@@ -96,11 +97,7 @@ func (c *Client) NoteClose(ino, file uint64) {
 	if !slices.ContainsFunc(t.files[ino], func(h heldLock) bool { return key == closingFile{h.Client, h.File} }) {
 		return
 	}
-	for other, at := range t.closing {
-		if time.Since(at) > closeWait {
-			delete(t.closing, other)
-		}
-	}
+	maps.DeleteFunc(t.closing, func(_ closingFile, at time.Time) bool { return time.Since(at) > closeWait })
 	t.closing[key] = time.Now()
 }
 
