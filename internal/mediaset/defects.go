@@ -29,9 +29,6 @@ func (v *Set) noteUnverified(rec catalog.Medium, doubt *stream.DoubtError) {
 		delete(v.mu.unrecorded, key)
 		return
 	}
-	if v.mu.unrecorded == nil {
-		v.mu.unrecorded = map[catalog.DefectKey]catalog.Defect{}
-	}
 	d := NewDefect(rec, "")
 	d.Forcible = doubt.Forcible
 	if doubt.Full {
@@ -48,9 +45,6 @@ func (v *Set) noteDamage(rec catalog.Medium, err error) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.mu.unrecorded == nil {
-		v.mu.unrecorded = map[catalog.DefectKey]catalog.Defect{}
-	}
 	v.mu.unrecorded[key] = NewDefect(rec, err.Error())
 }
 

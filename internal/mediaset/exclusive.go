@@ -86,10 +86,7 @@ func (x *Exclusive) claim(ctx context.Context) error {
 				return busy(fmt.Sprintf("has %d NBD connections", n))
 			}
 		}
-		if try >= 250 {
-			return busy("is in use")
-		}
-		if retry.Sleep(ctx, 20*time.Millisecond) != nil {
+		if try >= 250 || retry.Sleep(ctx, 20*time.Millisecond) != nil {
 			return busy("is in use")
 		}
 	}

@@ -127,6 +127,7 @@ func New(o Options) *Set {
 	v.mu.delays = map[chan struct{}]atoll.MediumID{}
 	v.mu.views = map[viewKey]*View{}
 	v.mu.viewed = map[*View]bool{}
+	v.mu.unrecorded = map[catalog.DefectKey]catalog.Defect{}
 	volume.RegisterCache(o.Registry, v.cache)
 	return v
 }
