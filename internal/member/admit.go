@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,9 +20,7 @@ import (
 
 // CreateToken implements api.Backend.
 func (s *Membership) CreateToken(ctx context.Context, ttl time.Duration) (string, time.Time, error) {
-	if ttl == 0 {
-		ttl = time.Hour
-	}
+	ttl = cmp.Or(ttl, time.Hour)
 	if ttl > 24*time.Hour {
 		return "", time.Time{}, fmt.Errorf("token lifetime %s: want at most 24h: %w", ttl, atoll.ErrInvalid)
 	}

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"slices"
-	"sort"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -142,17 +141,11 @@ func (o *office) changed() <-chan struct{} {
 // close ends the way to the catalog.
 func (o *office) close() error {
 	etcd, proxies, dialed := o.set(nil, nil, nil)
-	var errs []error
-	if dialed != nil {
-		errs = append(errs, dialed.Close())
-	}
-	for _, p := range proxies {
-		errs = append(errs, p.close())
-	}
+	err := closeTunnels(proxies, dialed)
 	if etcd != nil {
-		errs = append(errs, etcd.Close())
+		err = errors.Join(err, etcd.Close())
 	}
-	return errors.Join(errs...)
+	return err
 }
 
 // Controls reports whether this server runs the control loops: as a controller,
@@ -266,23 +259,17 @@ func (s *Membership) dialTunnels(members []string) ([]*etcdProxy, *kv.Etcd, erro
 	}
 	var proxies []*etcdProxy
 	var endpoints []string
-	undo := func(err error) error {
-		for _, p := range proxies {
-			err = errors.Join(err, p.close())
-		}
-		return err
-	}
 	for i, member := range spread(members, max(tunnels, len(members))) {
 		p, err := startEtcdProxy(s.home.socket(fmt.Sprintf("etcd-%d.sock", i)), member, s.home.Identity, s.log)
 		if err != nil {
-			return nil, nil, undo(err)
+			return nil, nil, errors.Join(err, closeTunnels(proxies, nil))
 		}
 		proxies = append(proxies, p)
 		endpoints = append(endpoints, "unix://"+p.path)
 	}
 	client, err := kv.DialEtcd(endpoints, nil, s.log)
 	if err != nil {
-		return nil, nil, undo(err)
+		return nil, nil, errors.Join(err, closeTunnels(proxies, nil))
 	}
 	return proxies, client, nil
 }
@@ -313,7 +300,7 @@ func (s *Membership) TakeOffice(ctx context.Context, r *atollv1.TakeOfficeReques
 }
 
 func (s *Membership) takeOffice(ctx context.Context, ca *pki.CA) error {
-	peer := strings.TrimPrefix(peerURL(s.cfg), "https://")
+	peer := s.peerAddr()
 	store := s.office.store()
 	if err := s.home.NoteGeneration(ctx, store); err != nil {
 		return err
@@ -346,12 +333,9 @@ func (s *Membership) takeOffice(ctx context.Context, ca *pki.CA) error {
 	s.office.way.Use(etcd.KV())
 	_, proxies, dialed := s.office.set(etcd, nil, nil)
 	s.members.SetEtcd(s.home.socket("etcd.sock"))
-	errs := []error{s.publishRoles(ctx), dialed.Close()}
-	for _, p := range proxies {
-		errs = append(errs, p.close())
-	}
+	err = errors.Join(s.publishRoles(ctx), closeTunnels(proxies, dialed))
 	s.log.Info("this server is now a controller", "member", s.home.rec.Member, "peer", peer)
-	return errors.Join(errs...)
+	return err
 }
 
 // awaitVote waits until the others have made a full member of the one at peer,
@@ -490,7 +474,7 @@ func (s *Membership) OtherControllers() (out []string) {
 			out = append(out, p.Wire)
 		}
 	}
-	sort.Strings(out)
+	slices.Sort(out)
 	return out
 }
 
@@ -546,7 +530,7 @@ func formatInitial(initial map[string]string) string {
 	for name, addr := range initial {
 		parts = append(parts, name+"="+addr)
 	}
-	sort.Strings(parts)
+	slices.Sort(parts)
 	return strings.Join(parts, ",")
 }
 
