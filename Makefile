@@ -53,7 +53,7 @@ test-short:       ## the quick tests; installs nothing
 	@GO=$(GO) bash scripts/test.sh short
 
 test-rules:       ## the repository's own rules: layers, released interfaces, and the manual's names and references
-	@GO=$(GO) bash scripts/test.sh standard ./internal/lint ./cmd/atoll
+	@GO=$(GO) bash scripts/test.sh standard ./internal/testing/lint ./cmd/atoll
 
 test-extended:    ## what CI runs after "test": clusters, upgrades, power cuts and a short chaos (needs root)
 	@ATOLL_TIER=extended $(MAKE) --no-print-directory -j 2 packages releases
@@ -85,13 +85,13 @@ fuzz:             ## every fuzz target (or those matching FUZZ) for FUZZ_TIME, d
 
 SIM_TIME ?= 10m
 simulate:         ## whole servers in virtual time: new seeds for SIM_TIME, or ATOLL_SEED with its trace
-	SIM_TIME=$(SIM_TIME) $(GO) test -vet=off -count=1 -timeout 0 -v -run TestSearch ./internal/sim/cluster
+	SIM_TIME=$(SIM_TIME) $(GO) test -vet=off -count=1 -timeout 0 -v -run TestSearch ./internal/testing/sim/cluster
 
 simulate-bugs:    ## undo known fixes, all or those matching BUG, and search until the simulation finds each
-	SIM_BUGS=1 $(GO) test -vet=off -count=1 -timeout 0 -v -run 'TestFindsKnownBugs/$(BUG)' ./internal/sim/cluster
+	SIM_BUGS=1 $(GO) test -vet=off -count=1 -timeout 0 -v -run 'TestFindsKnownBugs/$(BUG)' ./internal/testing/sim/cluster
 
 docs:             ## write the generated pages of the manual again
-	$(GO) test -vet=off -run 'TestFormatsDoc|TestReferences' ./internal/lint ./cmd/atoll -rewrite
+	$(GO) test -vet=off -run 'TestFormatsDoc|TestReferences' ./internal/testing/lint ./cmd/atoll -rewrite
 
 # ATOLL_SEED=… draws the same faults again; CHAOS_FAULT="kill the owner" begins
 # every round with that one, and "A+B" with both;

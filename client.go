@@ -13,9 +13,9 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/failover"
-	"github.com/atollstore/atoll/internal/pki"
-	"github.com/atollstore/atoll/internal/textfile"
+	"github.com/atollstore/atoll/internal/api/failover"
+	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/base/textfile"
 )
 
 // Options says which cluster to connect to, and how. The zero Options are for

@@ -28,7 +28,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/gateway/nbd/nbdtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // fake is a server with volumes in memory: the calls that the client makes.

@@ -2,7 +2,7 @@ package atoll
 
 import (
 	"github.com/atollstore/atoll/internal/api"
-	kinds "github.com/atollstore/atoll/internal/atoll"
+	kinds "github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // The kinds of error, for errors.Is. The kind says what the caller can do next.

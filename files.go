@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
 )
 
 // Files gives the files of a file system, or of a version of one, as an fs.FS of the

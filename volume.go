@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	kinds "github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/failover"
+	"github.com/atollstore/atoll/internal/api/failover"
+	kinds "github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 // closeTimeout bounds the flush of Close.

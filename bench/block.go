@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/crypt"
+	"github.com/atollstore/atoll/internal/base/crypt"
 )
 
 var blockRows = []workload{

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/host"
 )
 
 // callArea is the part of the volume that calls read and write, in bytes.

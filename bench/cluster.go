@@ -19,8 +19,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 // cluster is a server of Atoll, a process of its own, with its nodes on the disk

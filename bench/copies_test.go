@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/remote/objstore"
-	"github.com/atollstore/atoll/internal/remote/s3test"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/backup/remote/objstore"
+	"github.com/atollstore/atoll/internal/backup/remote/s3test"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 var (

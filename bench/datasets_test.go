@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // dataset is what BenchmarkCopies copies. Step 0 writes all of it, and step 1 a scattered

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // sixNodes is a cluster of six nodes on one disk, the last of which is a server of

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/e2e/rig"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // idleServers measures what each of three servers sends and writes in a day without requests.

@@ -24,7 +24,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/e2e/rig"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // options are the flags.

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/attach"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/client/attach"
 )
 
 // pauseClient writes to a medium of its own, and keeps the longest wait.

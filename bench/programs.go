@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // errSkipped marks what cannot run on this machine; the rest is measured without it.

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // redisTests are the tests of redis-benchmark that are run.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 var scanRows = []workload{

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 const streamDepth = 10 // requests in flight, as exports have

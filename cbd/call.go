@@ -11,8 +11,8 @@ import (
 	"path"
 	"time"
 
-	"github.com/atollstore/atoll/internal/failover"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/api/failover"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // question is the body of a call.

@@ -17,12 +17,12 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/cbd"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/gateway/curve"
 	"github.com/atollstore/atoll/internal/gateway/curve/curvetest"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/gateway/nbd/nbdtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 const gib = 1 << 30

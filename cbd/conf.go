@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/pki"
-	"github.com/atollstore/atoll/internal/textfile"
+	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/base/textfile"
 )
 
 // conf is what is read from client.conf.

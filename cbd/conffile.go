@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/textfile"
+	"github.com/atollstore/atoll/internal/base/textfile"
 )
 
 // confFile maps the lower-case keys of a client.conf to their entries. The last entry of a key wins.

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // application is a producer and two workers of one library, each at another server. The

@@ -12,7 +12,7 @@ import (
 
 	"github.com/atollstore/atoll"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // fillChunk returns the MiB that the tests of capacity write at an index.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // cluster is several processes that are one cluster. The first has the catalog.

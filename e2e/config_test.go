@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // The log level and repair's delay change at a running server, from another one, and outlast its restart.

@@ -11,7 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/atollstore/atoll/internal/catalog"
-	recorded "github.com/atollstore/atoll/internal/history"
+	recorded "github.com/atollstore/atoll/internal/cluster/history"
 )
 
 func consoleOverview(b *browser) {

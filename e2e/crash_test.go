@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // What was acknowledged as durable is there after kill -9 of the server, on a

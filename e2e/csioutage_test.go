@@ -15,8 +15,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 	"github.com/atollstore/atoll/internal/medium/fs"
-	"github.com/atollstore/atoll/internal/stream"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/storage/stream"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // appender is a pod that holds a lock, and appends and syncs numbered lines until it gets an error.

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/host/hosttest"
-	"github.com/atollstore/atoll/internal/rdb"
-	"github.com/atollstore/atoll/internal/rdb/rdbtest"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
+	"github.com/atollstore/atoll/internal/formats/rdb"
+	"github.com/atollstore/atoll/internal/formats/rdb/rdbtest"
 )
 
 // BenchmarkDatabaseImport compares an import of 1 GB, or of ATOLL_IMPORT_MB, with the time that

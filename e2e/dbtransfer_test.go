@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/rdb"
-	"github.com/atollstore/atoll/internal/rdb/rdbtest"
+	"github.com/atollstore/atoll/internal/formats/rdb"
+	"github.com/atollstore/atoll/internal/formats/rdb/rdbtest"
 )
 
 // writeRDB writes a file of strings with random names and contents.

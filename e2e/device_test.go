@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // machine returns a server's commands as they run on a machine of their own: with a program

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // blockAttribute reads what the kernel says about a device or a partition.

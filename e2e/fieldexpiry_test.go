@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // refusesFormatLevel starts a server that is too old for its cluster, which must end and say why.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // A cluster whose room is used up tells writers so, loses nothing, serves reads,

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // leaveFree grows a file in dir until its file system has only the given number of bytes free.

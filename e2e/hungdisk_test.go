@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // freeze makes every write to a file system hang in the kernel, until thaw is called or this process ends.

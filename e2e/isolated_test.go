@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // isolatedVariable names the program under test to a test process that another has started.

@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/host/hosttest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // atollPath is the program under test, built once or copied from ATOLL_BINARY.

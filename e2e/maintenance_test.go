@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // Each host in turn goes into maintenance and is down for longer than repair-after, under load. Clients see

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 var (

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/cbd"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 	"github.com/atollstore/atoll/mimei"
 )
 

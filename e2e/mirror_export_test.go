@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // An export at a follower, and the Go client's Open, succeed although a sync removes the version that they have

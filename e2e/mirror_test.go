@@ -17,7 +17,7 @@ import (
 
 	"github.com/atollstore/atoll"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // meteredLink forwards connections to a server's API, counts what that sends, and can be cut.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/atollstore/atoll"
 	"github.com/atollstore/atoll/cbd"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // ownClient uses what it has open, and checks what it wrote in the turn before.

@@ -31,7 +31,7 @@ func TestProgramsOnMount(t *testing.T) {
 		return run(t, "sh", "-ec", "cd "+dir+"; "+strings.Join(args, " "))
 	}
 
-	source, err := filepath.Abs("../internal/atoll")
+	source, err := filepath.Abs("../internal/base/atoll")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // killHolder ends the process that stands by for a server's mount, so that a crash ends the mount.

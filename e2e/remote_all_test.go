@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/remote"
-	"github.com/atollstore/atoll/internal/remote/objstore"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/backup/remote"
+	"github.com/atollstore/atoll/internal/backup/remote/objstore"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // loggedIn returns the server as a user's commands see it.

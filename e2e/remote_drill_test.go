@@ -18,10 +18,10 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/atollstore/atoll"
+	"github.com/atollstore/atoll/internal/backup/remote/objstore"
+	"github.com/atollstore/atoll/internal/backup/remote/s3test"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/remote/objstore"
-	"github.com/atollstore/atoll/internal/remote/s3test"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // drillMedia are the media of the drill, one of each kind.

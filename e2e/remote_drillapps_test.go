@@ -8,8 +8,8 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"github.com/atollstore/atoll/internal/remote"
-	"github.com/atollstore/atoll/internal/remote/objstore"
+	"github.com/atollstore/atoll/internal/backup/remote"
+	"github.com/atollstore/atoll/internal/backup/remote/objstore"
 )
 
 const drillTemplateSize = 4 << 20

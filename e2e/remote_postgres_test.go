@@ -10,9 +10,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/remote"
-	"github.com/atollstore/atoll/internal/remote/s3test"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/backup/remote"
+	"github.com/atollstore/atoll/internal/backup/remote/s3test"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // One rule protects a cluster under load, with PostgreSQL's data and WAL on two volumes. The

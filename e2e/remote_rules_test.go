@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // awaitGroup waits until the newest copies of some media are of one instant, that of the first is newer

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/remote/s3test"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/backup/remote/s3test"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A bucket with Object Lock is reached through a proxy, with a profile whose token expires.

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // remoteMarker is in the data and the descriptions of media, and must not be in an encrypted store.

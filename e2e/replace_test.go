@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // Under load, a working disk and a dead one are replaced and a host is drained, each by one command.

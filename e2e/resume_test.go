@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/gateway/fuse"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // resident is testdata/resident.py on a mount.

@@ -18,8 +18,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/atollstore/atoll/internal/retry"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // sentinelPorts is how many ports a server has for Redis: its own, and then those for databases.

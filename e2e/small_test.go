@@ -18,7 +18,7 @@ import (
 	"github.com/atollstore/atoll"
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // smallMedia writes and reads 4 KiB in media of all three kinds.

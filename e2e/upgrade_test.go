@@ -20,7 +20,7 @@ import (
 
 	"github.com/atollstore/atoll"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // These are the media of the upgrade test. They belong to alice; bob has none.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // versionJSON is a version as the command line shows it.

@@ -15,7 +15,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/atollstore/atoll/internal/api"
-	"github.com/atollstore/atoll/internal/value"
+	"github.com/atollstore/atoll/internal/formats/value"
 )
 
 // Client makes the calls of MiMei. Its methods may be called concurrently; they run

@@ -795,7 +795,7 @@ def _loopback(host):
 
 def _usable(origin, reported, ca_file):
     # type: (str, list[str], str) -> list[str]
-    """The reported addresses that a client of origin can use, as in internal/failover/address.go."""
+    """The reported addresses that a client of origin can use, as in internal/api/failover/address.go."""
     scheme, where = _address(origin, ca_file)
     if scheme == "unix" or len(reported) < 2:
         return []

@@ -1,21 +1,17 @@
 #!/usr/bin/env bash
 # Lints the files that were added since the first release, tests included, and
 # checks the types of those that are not tests. Its files, moved or not, are
-# left as they are.
+# left as they are: unlinted.txt has today's paths of the files of 97e7f2b.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 go=${GO:-go}
-released=97e7f2b997ce42f6ce016f9015c77aa005ad282b # Later releases do not move this base.
-if ! git cat-file -e "$released^{commit}" 2>/dev/null; then
-  echo "lint: commit $released is not in this checkout's history; get it with: git fetch --unshallow" >&2
-  exit 1
-fi
+xargs git ls-files --error-unmatch -- <scripts/unlinted.txt >/dev/null ||
+  { echo "lint: run this in a git checkout, and update scripts/unlinted.txt when you move or delete one of its files" >&2; exit 1; }
 failed=0
 
 # added lists the new files that match the patterns, committed or not.
 added() {
-  git diff --name-only --find-renames -l0 --diff-filter=A "$released" -- "$@"
-  git ls-files --others --exclude-standard -- "$@"
+  git ls-files --cached --others --exclude-standard -- "$@" | grep -vxFf <(cat scripts/unlinted.txt && git ls-files --deleted)
 }
 
 # without_tests passes on the names of source files.

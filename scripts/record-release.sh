@@ -14,6 +14,7 @@ git archive "$commit" | tar -x -C "$src"
 rm -f "$src"/cmd/atoll/*_test.go
 mkdir -p "$out" "$src/cmd/atoll/testdata"
 cp cmd/atoll/surface_test.go "$src/cmd/atoll/"
+[ -d "$src/internal/client" ] || sed -Ei 's,/internal/(client|testing)/,/internal/,' "$src/cmd/atoll/surface_test.go" # Up to 0.3.0.
 cp cmd/atoll/testdata/describe.py "$src/cmd/atoll/testdata/"
 if ! grep -q '^func commandTree' "$src"/cmd/atoll/*.go; then
   # The first release builds its command tree inside run.

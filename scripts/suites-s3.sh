@@ -108,8 +108,8 @@ build_short_days() {
   done <<'END'
 gateway/s3/lifecycle.go day 9 * time.Second
 gateway/s3/expire.go clockDoubt 100 * time.Millisecond
-frontend/s3/expiry.go firstExpiry 200 * time.Millisecond
-frontend/s3/expiry.go expiryEvery 200 * time.Millisecond
+server/frontend/s3/expiry.go firstExpiry 200 * time.Millisecond
+server/frontend/s3/expiry.go expiryEvery 200 * time.Millisecond
 END
   (IFS=, && echo "{\"Replace\": {${entries[*]}}}") >"$dir/overlay.json"
   "${GO:-go}" build -trimpath -ldflags '-s -w' -overlay "$dir/overlay.json" -o "$dir/atoll-short-days" ./cmd/atoll

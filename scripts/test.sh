@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests of a tier (see internal/tiertest): "short", "standard" (the default, with the short
+# Runs the tests of a tier (see internal/testing/tiertest): "short", "standard" (the default, with the short
 # ones), "extended" (those alone), "long" (all, at full size), or "race" (the short ones under the
 # race detector). Further arguments select packages. TEST_EVENTS names a file that gets the output
 # of "go test -json". TEST_CLUSTERS is how many tests may run servers at a time, in all packages.
@@ -44,7 +44,7 @@ run() {
 # short runs what is quick. Flags are passed on.
 short() {
   if [ ${#packages[@]} -eq 0 ]; then
-    mapfile -t packages < <($go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -Ev '/(e2e|internal/sim)(/|$)')
+    mapfile -t packages < <($go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -Ev '/(e2e|internal/testing/sim)(/|$)')
     packages=(./internal/server "${packages[@]}")
   fi
   run "-short -timeout 15m${*:+ $*}" -p 3 "${packages[@]}"

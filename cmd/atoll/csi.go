@@ -15,12 +15,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/cli"
-	"github.com/atollstore/atoll/internal/cli/client"
-	"github.com/atollstore/atoll/internal/csi"
-	"github.com/atollstore/atoll/internal/csi/driver"
+	"github.com/atollstore/atoll/internal/client/cli"
+	"github.com/atollstore/atoll/internal/client/cli/client"
+	"github.com/atollstore/atoll/internal/client/csi"
+	"github.com/atollstore/atoll/internal/client/csi/driver"
 )
 
 // csiFlags are the flags of "atoll csi".

@@ -12,12 +12,12 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/cli"
-	"github.com/atollstore/atoll/internal/cli/client"
-	"github.com/atollstore/atoll/internal/csi/driver"
-	"github.com/atollstore/atoll/internal/csi/node"
-	"github.com/atollstore/atoll/internal/failover"
-	"github.com/atollstore/atoll/internal/replay"
+	"github.com/atollstore/atoll/internal/api/failover"
+	"github.com/atollstore/atoll/internal/api/replay"
+	"github.com/atollstore/atoll/internal/client/cli"
+	"github.com/atollstore/atoll/internal/client/cli/client"
+	"github.com/atollstore/atoll/internal/client/csi/driver"
+	"github.com/atollstore/atoll/internal/client/csi/node"
 )
 
 // nodeFlags are the options of "atoll csi" for its node service.

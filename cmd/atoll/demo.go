@@ -16,10 +16,10 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/cli"
-	"github.com/atollstore/atoll/internal/cli/client"
-	"github.com/atollstore/atoll/internal/demo"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/client/cli"
+	"github.com/atollstore/atoll/internal/client/cli/client"
+	"github.com/atollstore/atoll/internal/client/demo"
 )
 
 // demoCommand is "atoll demo" with its verbs that break and mend nodes.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/cli"
-	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/client/cli"
+	"github.com/atollstore/atoll/internal/client/cli/client"
 )
 
 // emulated are the commands that parse the command lines of other programs.

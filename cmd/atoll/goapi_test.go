@@ -18,7 +18,7 @@ import (
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/gcexportdata"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 var recordFrom = flag.String("record-from", "", "with -record, the `directory` of the source tree whose Go API is recorded")

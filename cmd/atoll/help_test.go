@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/atollstore/atoll/internal/cli"
+	"github.com/atollstore/atoll/internal/client/cli"
 )
 
 // standardTerms maps words that help must avoid to those that users search for.

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/atollstore/atoll/internal/periodic"
+	"github.com/atollstore/atoll/internal/base/periodic"
 )
 
 const (

@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/atollstore/atoll/internal/cli"
-	"github.com/atollstore/atoll/internal/cli/client"
-	"github.com/atollstore/atoll/internal/cli/curve"
-	"github.com/atollstore/atoll/internal/cli/rbd"
+	"github.com/atollstore/atoll/internal/client/cli"
+	"github.com/atollstore/atoll/internal/client/cli/client"
+	"github.com/atollstore/atoll/internal/client/cli/curve"
+	"github.com/atollstore/atoll/internal/client/cli/rbd"
 )
 
 func main() {

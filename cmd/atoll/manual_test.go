@@ -297,10 +297,16 @@ func TestCheckCommand(t *testing.T) {
 func TestPackageTree(t *testing.T) {
 	_, tree, _ := strings.Cut(readFile(t, "ARCHITECTURE.md"), "\ninternal/\n")
 	tree, _, _ = strings.Cut(tree, "```")
-	words := strings.FieldsFunc(tree, func(r rune) bool { return strings.ContainsRune(" \n,;", r) })
 	for _, file := range tracked(t, "internal/*/doc.go") {
-		if name := strings.TrimPrefix(path.Dir(file), "internal/"); !strings.HasSuffix(name, "test") && !slices.Contains(words, name) {
-			t.Errorf("the package tree lacks %s", name)
+		folder, name, _ := strings.Cut(strings.TrimPrefix(path.Dir(file), "internal/"), "/")
+		_, section, listed := strings.Cut("\n"+tree, "\n  "+folder+"/")
+		section, _, _ = strings.Cut(section, "\n\n")
+		words := strings.FieldsFunc(section, func(r rune) bool { return strings.ContainsRune(" \n,;", r) })
+		if name != "" && !strings.HasSuffix(name, "test") {
+			listed = slices.Contains(words, name)
+		}
+		if !listed {
+			t.Errorf("the package tree lacks %s", path.Dir(file))
 		}
 	}
 }
@@ -310,7 +316,7 @@ func TestInvariantLabels(t *testing.T) {
 	const index = "docs/internals/invariants.md"
 	defined := regexp.MustCompile(`(?m)^(?://[ \t]+(?:- )?|- \*\*)([A-Z])(\d+)(?::| +[A-Z])`)
 	home, last := map[string]string{"C": "docs/internals/reliability.md"}, map[string]string{}
-	for _, file := range append(tracked(t, "internal/*/doc.go"), "internal/controller/owners.go", "internal/segment/scan.go", "docs/internals/space.md") {
+	for _, file := range append(tracked(t, "internal/*/doc.go"), "internal/storage/controller/owners.go", "internal/storage/segment/scan.go", "docs/internals/space.md") {
 		for _, m := range defined.FindAllStringSubmatch(readFile(t, file), -1) {
 			if other := home[m[1]]; other != "" && other != file {
 				t.Errorf("%s defines %s%s, but the letter belongs to %s", file, m[1], m[2], other)

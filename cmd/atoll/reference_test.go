@@ -19,12 +19,12 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/atollstore/atoll/internal/api"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/cli"
-	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/client/cli"
+	"github.com/atollstore/atoll/internal/client/cli/client"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/servertest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the generated pages of docs/reference")

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/atollstore/atoll/internal/cli"
-	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/client/cli"
+	"github.com/atollstore/atoll/internal/cluster/member"
 	"github.com/atollstore/atoll/internal/server"
 )
 

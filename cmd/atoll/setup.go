@@ -21,10 +21,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/atollstore/atoll/internal/api"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/cli/client"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/client/cli/client"
+	"github.com/atollstore/atoll/internal/cluster/member"
 	"github.com/atollstore/atoll/internal/server"
 )
 

@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/cluster/member"
 	"github.com/atollstore/atoll/internal/server"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 var wellFormedToken = "A1" + strings.Repeat("0", 64) + "::" + strings.Repeat("0", 16) + "." + strings.Repeat("a", 32)

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/cli"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/client/cli"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // scripts/record-release.sh runs this file in the tree of the released commit, so it

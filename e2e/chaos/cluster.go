@@ -15,8 +15,8 @@ import (
 	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/crypt"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/crypt"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // Cluster is some servers, and the host of their clients.

@@ -19,10 +19,10 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/e2e/rig"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/retry"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 const plainVolume = "plain"

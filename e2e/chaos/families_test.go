@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // statusGoal is how long a client may wait while status says HEALTHY. statusLimit replaces it in the

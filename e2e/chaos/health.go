@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // healthyWindow is how long status may say HEALTHY while a client is not served.

@@ -17,8 +17,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/atollstore/atoll/e2e/rig"
-	"github.com/atollstore/atoll/internal/retry"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A writer counts through the media of a mirror: round n fills a stripe of the volume "first" with n,

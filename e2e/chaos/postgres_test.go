@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/e2e/rig"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // postgresDrill is PostgreSQL in a mount namespace, on a bind mount of a server's mount.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // statusLead is how much sooner than a client status may notice that an outage is over.

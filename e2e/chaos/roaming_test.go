@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/e2e/rig"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // Without faults, primaries follow the roaming clients around a cluster, and these see no error.

@@ -13,7 +13,7 @@ import (
 	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // smallMedia creates many media of every kind, writes 4 KiB to each and kills a

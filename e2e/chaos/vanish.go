@@ -17,9 +17,9 @@ import (
 	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 // vanishLimit is how long a dead client may keep what it holds. The promise is 30 s, and TCP by

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/gateway/curve"
 	"github.com/atollstore/atoll/internal/gateway/curve/curvetest"
 )

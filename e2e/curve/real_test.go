@@ -25,12 +25,12 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/atollstore/atoll/cbd"
-	"github.com/atollstore/atoll/internal/cli"
-	"github.com/atollstore/atoll/internal/cli/client"
-	curvecli "github.com/atollstore/atoll/internal/cli/curve"
-	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
+	"github.com/atollstore/atoll/internal/client/cli"
+	"github.com/atollstore/atoll/internal/client/cli/client"
+	curvecli "github.com/atollstore/atoll/internal/client/cli/curve"
 	"github.com/atollstore/atoll/internal/server"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // asProgram in the environment makes the test's program behave like atoll.

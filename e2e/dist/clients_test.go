@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
 )
 
 const module = "github.com/atollstore/atoll"

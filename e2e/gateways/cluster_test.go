@@ -20,8 +20,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/host/hosttest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // patience bounds the wait for what must happen eventually, also on a loaded machine.

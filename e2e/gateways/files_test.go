@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
 )
 
 // filesDriver uses the files of a file system over HTTP.

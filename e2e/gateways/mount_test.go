@@ -16,7 +16,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
 )
 
 // mountDriver uses a file system through the kernel. Only administrators may mount; the kernel

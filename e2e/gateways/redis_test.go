@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // redisDriver speaks RESP itself: a client library would retry and reconnect.

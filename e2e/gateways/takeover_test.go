@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 func TestHTTPWaitsThroughTakeover(t *testing.T) {

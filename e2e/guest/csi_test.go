@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // TestGuestCSI runs the CSI driver on the kernel's NBD driver; testdata/kubelet has the steps.

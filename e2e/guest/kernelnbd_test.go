@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 var netModules = []string{"virtio_pci", "virtio_net", "crc32c_generic", "ext4", "nbd"}

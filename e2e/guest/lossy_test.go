@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // nbdDevice makes a volatileDisk a device of our NBD server.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A guest writes to ext4 on a volume that was made without options. The primary follows it to its server, which is

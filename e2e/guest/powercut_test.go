@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // diskBytes is the size of the guest's disk. XFS wants at least 300 MiB.

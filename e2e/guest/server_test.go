@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
 )
 
 // server is the program under test: a whole cluster in one process.

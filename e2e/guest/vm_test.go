@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // bootTimeout bounds the wait for a guest's next line; a busy machine emulates

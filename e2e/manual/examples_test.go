@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 var program = flag.String("program", os.Getenv("ATOLL_BINARY"), "run this atoll instead of building one")

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/host/hosttest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // ceph is a throw-away cluster that keeps everything in memory.
@@ -74,7 +74,7 @@ func start(t *testing.T) *ceph {
 	t.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin")
 	for _, p := range []string{"ceph-mon", "ceph-osd", "monmaptool", "ceph", "rbd", "/usr/bin/python3"} {
 		if _, err := exec.LookPath(p); err != nil {
-			t.Skipf("%s is not installed (make packages): the streams that it made once, in internal/transfer/testdata, must do", p)
+			t.Skipf("%s is not installed (make packages): the streams that it made once, in internal/client/transfer/testdata, must do", p)
 		}
 	}
 	dir, err := os.MkdirTemp("", "arbd-") // short: there will be sockets in it

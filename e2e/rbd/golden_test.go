@@ -12,10 +12,10 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
-var golden = flag.Bool("golden", false, "write streams made by the installed rbd to internal/transfer/testdata, for machines without it")
+var golden = flag.Bool("golden", false, "write streams made by the installed rbd to internal/client/transfer/testdata, for machines without it")
 
 // golden describes what the streams in testdata hold.
 type goldenImage struct {
@@ -39,7 +39,7 @@ func TestGolden(t *testing.T) {
 		tiertest.Separate(t, "go test ./e2e/rbd -golden")
 	}
 	c := start(t)
-	dir := "../../internal/transfer/testdata"
+	dir := "../../internal/client/transfer/testdata"
 	must(t, os.MkdirAll(dir, 0o755))
 	image := c.name()
 	c.do(t, cmd{"op": "create", "image": image, "size": 12587000, "order": 20, "stripe_unit": 65536, "stripe_count": 4, "features": 63})

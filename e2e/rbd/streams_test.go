@@ -9,9 +9,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/rbdstream"
-	"github.com/atollstore/atoll/internal/transfer"
-	"github.com/atollstore/atoll/internal/transfer/transfertest"
+	"github.com/atollstore/atoll/internal/client/transfer"
+	"github.com/atollstore/atoll/internal/client/transfer/transfertest"
+	"github.com/atollstore/atoll/internal/formats/rbdstream"
 )
 
 func must(t *testing.T, err error) {

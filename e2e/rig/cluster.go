@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // These are the roles of a cluster's servers.

@@ -23,7 +23,7 @@ import (
 	"github.com/atollstore/atoll/e2e/rig/rigtest"
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 
 	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/e2e/rig/rigtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A busy machine only makes things slower, so the models' times are checked as lower bounds.

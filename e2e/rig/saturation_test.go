@@ -9,8 +9,8 @@ import (
 
 	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/e2e/rig/rigtest"
-	"github.com/atollstore/atoll/internal/retry"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/e2e/rig"
 	"github.com/atollstore/atoll/e2e/rig/rigtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 const (

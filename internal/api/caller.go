@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
-	"github.com/atollstore/atoll/internal/failover"
-	"github.com/atollstore/atoll/internal/pki"
+	"github.com/atollstore/atoll/internal/api/failover"
+	"github.com/atollstore/atoll/internal/base/pki"
 )
 
 // Caller is who makes a call. The zero Caller is nobody.

@@ -17,9 +17,9 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/failover"
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/api/failover"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // Client talks to the control API. Errors of its calls are of atoll's

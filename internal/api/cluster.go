@@ -15,9 +15,9 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	rpcs "github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/failover"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/api/failover"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	rpcs "github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/failover"
+	"github.com/atollstore/atoll/internal/api/failover"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 func TestOnlyReadsAreRepeated(t *testing.T) {

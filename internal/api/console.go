@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // The console in a browser logs in with a user's password, or with a code that root's

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/failover"
+	"github.com/atollstore/atoll/internal/api/failover"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Reachable tells how to reach an address at which a server offers data, given the

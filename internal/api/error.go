@@ -9,7 +9,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // kind ties a kind of error to its name in the API and to a Connect code.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Every kind of error crosses the API and comes back as itself, with its hint.

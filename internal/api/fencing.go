@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
-	"github.com/atollstore/atoll/internal/failover"
+	"github.com/atollstore/atoll/internal/api/failover"
 )
 
 // announceFencing adds failover.FencingHeader to the answers that tell a volume's addresses.

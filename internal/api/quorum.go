@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // QuorumReporter is a Backend that knows without waiting whether it can use the catalog.

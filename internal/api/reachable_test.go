@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/failover"
+	"github.com/atollstore/atoll/internal/api/failover"
 )
 
 // An address that a server tells is used only if it means the same from here.

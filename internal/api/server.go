@@ -19,7 +19,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Backend does what the API asks for. Its methods may be called concurrently,

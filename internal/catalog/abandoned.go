@@ -3,7 +3,7 @@ package catalog
 import (
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // OrdinalRange is the segments of a medium from First to Last, inclusive.

@@ -11,8 +11,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/crypt"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
 )
 
 // An access key is this record under /atoll/1/s3key/<id>, from format level 6 on:

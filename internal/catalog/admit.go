@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // These constants limit what users put into the catalog. They apply only to growth: a record that already

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // AdoptMedium enters a medium that only the nodes know, with its head, in one transaction. It returns ErrExist if

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Authorities tells whose certificates the cluster takes, from the first time on that

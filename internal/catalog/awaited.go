@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // AwaitNode records a node that joined after a restored backup was taken, and has not registered since. The node

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // A backup of the metadata is one file:

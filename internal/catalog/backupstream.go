@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // WriteBackup writes a backup without the CA to an empty file. It holds one page of the

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/crypt"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
 )
 
 // BindAccessKey gives a BucketOwner to a key that release 0.3.0 has limited to a bucket's name only. The key

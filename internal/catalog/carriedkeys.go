@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/crypt"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
 )
 
 // CarriedKey is an access key on its way to another cluster, as JSON in encrypted stores and

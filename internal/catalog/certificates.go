@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Certificate is what the cluster knows of the certificates of a server or a user: of

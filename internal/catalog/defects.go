@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // DefectCode says what is wrong with a medium. It is the Code of the Problem that shows it.

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog/kv"
 )
 
 func catalogAtLevel(t *testing.T, level int) *Catalog {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // The functions here enter what nodes hold into a catalog that comes from a backup.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // garbagePrefix has a Usage for each closed medium that holds dead bytes worth reclaiming.

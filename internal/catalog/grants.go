@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // From format level 7 on, a user's record under /atoll/1/user/<name> can have these fields:

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Head returns a medium's head; ErrNotExist.

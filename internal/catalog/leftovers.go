@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // leftoverPause is the time before each attempt to delete leftovers. A write whose

@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Servers probe one another and record the addresses that they cannot reach. This file ranks servers by those records.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // CreateMedium records a new medium, its name and its first Head in one

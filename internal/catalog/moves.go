@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // A move changes the members of a copyset. Each step of it is one transaction on

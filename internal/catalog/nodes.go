@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // RegisterNode says that the session's process serves a disk. The disk is known

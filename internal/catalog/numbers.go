@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // A process reserves numbers in blocks. A block doubles when the one before lasted

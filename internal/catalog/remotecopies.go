@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // MaxRemoteCopies bounds the pairs of a medium and a remote: every server keeps them all in memory.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 const remoteRulePrefix = remotesPrefix + "rule/"

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // The records of remotes lie under one prefix of the state, so every server has them in memory.

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // A long range is read in pages, so that no request outlasts its deadline or makes

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // SetParent turns a medium that was never written into a clone of a version of the given size, which

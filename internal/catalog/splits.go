@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // MaxSplitDepth is how often the segments of one copyset can be halved.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 func catSplits(t *testing.T, p pair) {

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/kv"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/catalog/kv"
 )
 
 // State is what a process knows of its cluster at one revision. It is shared

@@ -3,7 +3,7 @@ package catalog
 import (
 	"log/slog"
 
-	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/catalog/kv"
 )
 
 // These aliases name the types of package kv in which the catalog writes its transactions.

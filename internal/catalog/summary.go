@@ -3,7 +3,7 @@ package catalog
 import (
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Summary is what a listing shows of a medium. A closed medium's head keeps it, so that

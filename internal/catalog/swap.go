@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Closed identifies a medium by the name and epoch that it had when its primary closed it.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // etcd may revoke a lease that has just been renewed, so the end of a session does not prove that

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog/kv"
 )
 
 // renewsAnything is a store that confirms every renewal, as a deposed leader of etcd may.

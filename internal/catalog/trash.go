@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Trash says that a medium was removed, by whom or what, and how long it can be

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 func catUsers(t *testing.T, p pair) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Server a runs a program of level 6 in a cluster of level 5, and each case adds a server b.

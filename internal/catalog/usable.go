@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // UserFree returns the free space above the reserve that new data must leave. It is negative inside the reserve.

@@ -3,7 +3,7 @@ package catalog
 import (
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 func TestUsableFree(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // A gateway has a record for each volume that its plain NBD clients have open. The record has no

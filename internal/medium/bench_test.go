@@ -4,13 +4,13 @@ import (
 	"context"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
-	"github.com/atollstore/atoll/internal/segment"
-	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/storage/segment"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 // BenchmarkMove compacts segments of 64 MiB of which every other block lives, the

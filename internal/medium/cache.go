@@ -4,7 +4,7 @@ import (
 	"container/list"
 	"sync"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 const (

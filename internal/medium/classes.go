@@ -8,10 +8,10 @@ import (
 	"sort"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/segment"
-	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/storage/segment"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 const (

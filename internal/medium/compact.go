@@ -10,12 +10,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/base/qos"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/qos"
-	"github.com/atollstore/atoll/internal/segment"
-	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/storage/segment"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 // Victim is a segment that it pays to compact.

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/crypt"
+	"github.com/atollstore/atoll/internal/base/crypt"
 )
 
 func keyedManifest() *manifest {

@@ -3,9 +3,9 @@ package medium
 import (
 	"context"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 // Registry returns what the lanes' writers use.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 func TestPlanReads(t *testing.T) {

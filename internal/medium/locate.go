@@ -1,6 +1,6 @@
 package medium
 
-import "github.com/atollstore/atoll/internal/atoll"
+import "github.com/atollstore/atoll/internal/base/atoll"
 
 // Extent is a run of blocks as the nodes store it.
 type Extent struct {

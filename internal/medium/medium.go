@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/crypt"
-	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 // Options is what a medium needs of its process. Catalog, Nodes and Session are

@@ -9,14 +9,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
-	"github.com/atollstore/atoll/internal/segment"
-	"github.com/atollstore/atoll/internal/stream"
-	"github.com/atollstore/atoll/internal/tiertest"
-	"github.com/atollstore/atoll/internal/wire"
+	"github.com/atollstore/atoll/internal/storage/segment"
+	"github.com/atollstore/atoll/internal/storage/stream"
+	"github.com/atollstore/atoll/internal/storage/wire"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // writtenBook returns a new book that has a value and a manifest.

@@ -3,7 +3,7 @@ package medium
 import (
 	"context"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // RecordedLengths returns the length at which each replica or shard of some segments of one medium must be

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // A remap record tells where the blocks of a compacted segment went, so that

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/segment"
+	"github.com/atollstore/atoll/internal/storage/segment"
 )
 
 // Record is a record of the hot lane as Replay finds it.

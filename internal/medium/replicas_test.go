@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
-	"github.com/atollstore/atoll/internal/stream"
-	"github.com/atollstore/atoll/internal/wire"
+	"github.com/atollstore/atoll/internal/storage/stream"
+	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
 // A segment that is registered without an answer leaves the head, even if no other follows.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/crypt"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
 )
 
 func errNoBlock(id atoll.MediumID, o atoll.Ordinal, block atoll.BlockNo) error {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 // Room is what space there is for the next segments of a medium, in bytes of one copy.

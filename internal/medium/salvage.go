@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/stream"
-	"github.com/atollstore/atoll/internal/wire"
+	"github.com/atollstore/atoll/internal/storage/stream"
+	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
 // Salvage says what Open and Replay may give up when no replica has it. They never give up what a

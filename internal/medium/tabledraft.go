@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // This file decides what a manifest changes in the segment table, by looking only at the segments that may have

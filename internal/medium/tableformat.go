@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/crypt"
 )
 
 // From format level 7 on, a manifest writes a chunk of the segment table only if much of it has changed.

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
-	"github.com/atollstore/atoll/internal/wire"
+	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
 // A replica that missed its seal has a tail that no other replica has. Neither a scrub nor a check counts damage there

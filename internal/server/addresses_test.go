@@ -8,10 +8,10 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/kv"
-	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/catalog/kv"
+	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/server/clienttest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // All servers return at other addresses. Two controllers have swapped theirs, and the third has missed so much

@@ -10,12 +10,12 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // apart is a cluster of two servers with the users of clienttest.CreateUsers. Media are open

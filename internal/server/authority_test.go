@@ -12,12 +12,12 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/export"
-	"github.com/atollstore/atoll/internal/listen"
-	"github.com/atollstore/atoll/internal/member"
-	"github.com/atollstore/atoll/internal/pki"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/cluster/listen"
+	"github.com/atollstore/atoll/internal/cluster/member"
+	"github.com/atollstore/atoll/internal/primary/export"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A new authority takes the place of the old one while a volume is written: first in a

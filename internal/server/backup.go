@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/cluster/member"
 )
 
 // Restore makes the data directory of a controller from a backup of the metadata:

@@ -16,13 +16,13 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/crypt"
-	redisfront "github.com/atollstore/atoll/internal/frontend/redis"
-	"github.com/atollstore/atoll/internal/listen"
-	"github.com/atollstore/atoll/internal/member"
-	mediasettings "github.com/atollstore/atoll/internal/settings"
-	"github.com/atollstore/atoll/internal/textfile"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
+	"github.com/atollstore/atoll/internal/base/textfile"
+	"github.com/atollstore/atoll/internal/cluster/listen"
+	"github.com/atollstore/atoll/internal/cluster/member"
+	mediasettings "github.com/atollstore/atoll/internal/cluster/settings"
+	redisfront "github.com/atollstore/atoll/internal/server/frontend/redis"
 )
 
 // Config is what a server can be told. Each field has a flag (--disk-limit), an

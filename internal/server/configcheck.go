@@ -9,10 +9,10 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/member"
-	"github.com/atollstore/atoll/internal/pki"
-	"github.com/atollstore/atoll/internal/textfile"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/base/textfile"
+	"github.com/atollstore/atoll/internal/cluster/member"
 )
 
 // refuse returns an error about a setting, with its value and where that comes from.

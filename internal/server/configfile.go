@@ -14,9 +14,9 @@ import (
 	"github.com/pelletier/go-toml/v2"
 	"github.com/spf13/pflag"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/node"
-	"github.com/atollstore/atoll/internal/textfile"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/textfile"
+	"github.com/atollstore/atoll/internal/storage/node"
 )
 
 // configFile is a parsed TOML file.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
 )
 
 // BenchmarkCreate creates volumes in one directory through Curve's gateway, each

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 func TestClocksOfOthers(t *testing.T) {

@@ -10,10 +10,10 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/export"
-	"github.com/atollstore/atoll/internal/node"
+	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/storage/node"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A server starts, serves and stops whatever is in the place of a disk, and takes the disk back when it returns.

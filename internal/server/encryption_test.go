@@ -14,16 +14,16 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
+	"github.com/atollstore/atoll/internal/base/crypt/crypttest"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/crypt"
-	"github.com/atollstore/atoll/internal/crypt/crypttest"
-	"github.com/atollstore/atoll/internal/export"
-	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/naming"
-	"github.com/atollstore/atoll/internal/service"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/primary/export"
+	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/server/service"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // refusedKey expects a server not to start, for want of the key of the given name.

@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/kv"
-	"github.com/atollstore/atoll/internal/member"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog/kv"
+	"github.com/atollstore/atoll/internal/cluster/member"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A server and a restore reach an external etcd that wants a client certificate.

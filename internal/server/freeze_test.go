@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/attach"
+	"github.com/atollstore/atoll/internal/client/attach"
 )
 
 // A freeze reaches the attachment's host although neither side calls the primary.

@@ -6,16 +6,16 @@ import (
 	"net"
 
 	"github.com/atollstore/atoll/internal/api"
-	"github.com/atollstore/atoll/internal/frontend"
-	curvefront "github.com/atollstore/atoll/internal/frontend/curve"
-	filesfront "github.com/atollstore/atoll/internal/frontend/files"
-	mimeifront "github.com/atollstore/atoll/internal/frontend/mimei"
-	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
-	redisfront "github.com/atollstore/atoll/internal/frontend/redis"
-	s3front "github.com/atollstore/atoll/internal/frontend/s3"
-	"github.com/atollstore/atoll/internal/health"
-	"github.com/atollstore/atoll/internal/listen"
-	"github.com/atollstore/atoll/internal/pki"
+	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/cluster/listen"
+	"github.com/atollstore/atoll/internal/server/frontend"
+	curvefront "github.com/atollstore/atoll/internal/server/frontend/curve"
+	filesfront "github.com/atollstore/atoll/internal/server/frontend/files"
+	mimeifront "github.com/atollstore/atoll/internal/server/frontend/mimei"
+	nbdfront "github.com/atollstore/atoll/internal/server/frontend/nbd"
+	redisfront "github.com/atollstore/atoll/internal/server/frontend/redis"
+	s3front "github.com/atollstore/atoll/internal/server/frontend/s3"
+	"github.com/atollstore/atoll/internal/server/health"
 )
 
 // newFrontends returns the gateways in the order in which they start. The server keeps a field

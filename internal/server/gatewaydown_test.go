@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/listen"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/cluster/listen"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 func TestCutOffGatewayIsReported(t *testing.T) {

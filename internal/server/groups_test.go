@@ -9,12 +9,12 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // count writes a number at the start of a device.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/heal"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/storage/heal"
 )
 
 // startHealer has this process's nodes join and leave copysets as the catalog

@@ -10,8 +10,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/health"
-	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/cluster/listen"
+	"github.com/atollstore/atoll/internal/server/health"
 	"github.com/atollstore/atoll/web"
 )
 

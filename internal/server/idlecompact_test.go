@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 )
 

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/files"
-	mimeifront "github.com/atollstore/atoll/internal/frontend/mimei"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/tiertest"
+	mimeifront "github.com/atollstore/atoll/internal/server/frontend/mimei"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 	"github.com/atollstore/atoll/mimei"
 )
 

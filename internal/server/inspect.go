@@ -4,12 +4,12 @@ import (
 	"net/http"
 
 	"github.com/atollstore/atoll/internal/api"
-	"github.com/atollstore/atoll/internal/export"
-	"github.com/atollstore/atoll/internal/frontend"
-	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
-	"github.com/atollstore/atoll/internal/maintenance"
-	"github.com/atollstore/atoll/internal/mediaset"
-	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/primary/export"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/server/frontend"
+	nbdfront "github.com/atollstore/atoll/internal/server/frontend/nbd"
+	"github.com/atollstore/atoll/internal/server/maintenance"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 // The methods in this file let the tests of a part observe a running server and inject faults.

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/health"
+	"github.com/atollstore/atoll/internal/server/health"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A job that keeps failing at the leader is a note at another server, for administrators, until its cause is gone.

@@ -9,11 +9,11 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/export"
-	"github.com/atollstore/atoll/internal/pki"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 func dialAPI(t *testing.T, addr, credential string) *api.Client {

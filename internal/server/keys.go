@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/crypt"
 )
 
 // checkKeyPlace refuses a key file among the server's data.

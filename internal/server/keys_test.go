@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/crypt/crypttest"
+	"github.com/atollstore/atoll/internal/base/crypt/crypttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 

@@ -6,10 +6,10 @@ import (
 	"crypto/tls"
 	"net"
 
-	"github.com/atollstore/atoll/internal/frontend"
-	"github.com/atollstore/atoll/internal/locate"
-	"github.com/atollstore/atoll/internal/mediaset"
-	"github.com/atollstore/atoll/internal/route"
+	"github.com/atollstore/atoll/internal/medium/locate"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/primary/route"
+	"github.com/atollstore/atoll/internal/server/frontend"
 )
 
 // startReplicaReads gives the frontends both sides of package locate.

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"os"
 
-	"github.com/atollstore/atoll/internal/crypt"
-	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/base/crypt"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/catalog/kv"
+	"github.com/atollstore/atoll/internal/cluster/disks"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 	"github.com/atollstore/atoll/internal/gateway/resp"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/kv"
 )
 
 // Machine is what a simulation replaces around a server. The zero value is the real machine.

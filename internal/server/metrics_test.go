@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
-	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/primary/export"
 )
 
 // A running server's metrics have the names and units that dashboards rely on,

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/export"
-	"github.com/atollstore/atoll/internal/kv"
-	"github.com/atollstore/atoll/internal/member"
-	"github.com/atollstore/atoll/internal/pki"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/catalog/kv"
+	"github.com/atollstore/atoll/internal/cluster/member"
+	"github.com/atollstore/atoll/internal/primary/export"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 func addController(t *testing.T, by *Server, server, replaces string) []string {

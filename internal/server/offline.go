@@ -11,12 +11,12 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/disks"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/member"
-	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/cluster/disks"
+	"github.com/atollstore/atoll/internal/cluster/member"
+	"github.com/atollstore/atoll/internal/primary/naming"
 )
 
 // offlineStart bounds the start of a server for a check.

@@ -6,15 +6,15 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/ingest"
+	mediasettings "github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/volume"
-	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/primary/ingest"
+	"github.com/atollstore/atoll/internal/primary/naming"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	mediasettings "github.com/atollstore/atoll/internal/settings"
 )
 
 // Raw pages of a file system go into a new and into an existing one. Clients see only whole versions.

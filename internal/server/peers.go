@@ -10,12 +10,12 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/discovery"
-	"github.com/atollstore/atoll/internal/disks"
-	"github.com/atollstore/atoll/internal/listen"
-	"github.com/atollstore/atoll/internal/member"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/cluster/discovery"
+	"github.com/atollstore/atoll/internal/cluster/disks"
+	"github.com/atollstore/atoll/internal/cluster/listen"
+	"github.com/atollstore/atoll/internal/cluster/member"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/atollstore/atoll/internal/api"
-	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/cluster/listen"
 )
 
 // checkPorts finds out before anything is started whether the server's ports can

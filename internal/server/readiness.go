@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // balancerNotice is how long a server with a shared name goes on serving after /healthz has begun to

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/kv"
-	"github.com/atollstore/atoll/internal/listen"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/catalog/kv"
+	"github.com/atollstore/atoll/internal/cluster/listen"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 func etcdMembers(t *testing.T, s *Server) []kv.Member {

@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/naming"
-	"github.com/atollstore/atoll/internal/route"
+	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/primary/route"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A client whose opening waits for a rename gets the medium that has the name afterwards.

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/member"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/cluster/member"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // The nodes keep a record with a high revision of the first catalog. It must not replace a newer

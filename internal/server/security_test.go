@@ -19,12 +19,12 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
-	filesfront "github.com/atollstore/atoll/internal/frontend/files"
-	"github.com/atollstore/atoll/internal/listen"
-	"github.com/atollstore/atoll/internal/pki"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/cluster/listen"
+	filesfront "github.com/atollstore/atoll/internal/server/frontend/files"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // logged is a log that can be looked at while it is written.

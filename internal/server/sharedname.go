@@ -8,10 +8,10 @@ import (
 	"strings"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/listen"
 )
 
 // These limits keep the shared names and S3 domains within what a CA of any release signs.

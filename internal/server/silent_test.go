@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/cluster/disks"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A node that hangs inside a server that lives is told of, and so is its return.

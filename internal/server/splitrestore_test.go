@@ -7,10 +7,10 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/export"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/primary/export"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // scatter splits the copysets of three that hold segments, and moves each half so that its members differ from

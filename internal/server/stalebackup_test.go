@@ -12,13 +12,13 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/export"
-	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/catalog/kv"
+	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // refillable starts servers on an external etcd that a test can lose and refill.

@@ -12,11 +12,11 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/health"
-	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/catalog/kv"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/health"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 

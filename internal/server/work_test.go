@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/maintenance"
+	"github.com/atollstore/atoll/internal/server/maintenance"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 )
 

@@ -11,7 +11,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/sim/overlay"
+	"github.com/atollstore/atoll/internal/testing/sim/overlay"
 )
 
 func main() {

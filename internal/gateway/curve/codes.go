@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Code is a result as Curve's clients know it: 0, or one of these, negated on

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/atollstore/atoll/internal/api"
-	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/cluster/auth"
 )
 
 // principal returns the principal of a Curve user. Curve has one administrator, root: the cluster's other

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/cluster/auth"
 )
 
 // snapCode is a result of Curve's snapshot server; all but 0 are negative.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Types and states of files, as Curve's clients number them.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // usersAge is how old the list of users may be that decides who is strict.

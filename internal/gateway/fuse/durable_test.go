@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/medium/fs"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // Sync makes durable what nobody has synced, on a mount of this machine and on one of another.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/medium/fs"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // wantRefusal tries a mount at the primary and one elsewhere. Neither may leave anything on its directory.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/medium/fs"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // liveBytes returns how much of the heap file systems and mounts have allocated, by the samples of

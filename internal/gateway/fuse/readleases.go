@@ -9,8 +9,8 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/medium/fs"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 // A mount without the cache lease gets read leases with the answers to LOOKUP and GETATTR, which the kernel orders

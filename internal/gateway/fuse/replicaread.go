@@ -11,10 +11,10 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/budget"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/locate"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/medium/locate"
 )
 
 // A server's relay answers large READs from replicas. The kernel keeps their pages locked until the answer, so a

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A mount keeps its open files, locks and unsynced writes when its own server loses the file system, or must reopen it.

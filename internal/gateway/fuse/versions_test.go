@@ -16,7 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/fs/fstest"
 	"github.com/atollstore/atoll/internal/medium/volume"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // history is a mount with versions, in each of which the file d/a says something else.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 

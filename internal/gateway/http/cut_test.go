@@ -15,9 +15,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/files"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A download that is interrupted leaves what was there, and the next one goes on with it.

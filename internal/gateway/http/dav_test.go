@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 

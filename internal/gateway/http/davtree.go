@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/net/webdav"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Package webdav reads and writes the XML of PROPFIND and PROPPATCH. Its other methods do not

@@ -8,7 +8,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // These constants bound the XML of a request. Answers repeat a namespace for each element that is in it, so the size of

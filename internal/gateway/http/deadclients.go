@@ -1,6 +1,6 @@
 package http
 
-import "github.com/atollstore/atoll/internal/listen"
+import "github.com/atollstore/atoll/internal/cluster/listen"
 
 // ReleaseDead ends the locks that were last taken, refreshed or used over dead connections.
 func (g *Gateway) ReleaseDead(dead listen.DeadConns) {

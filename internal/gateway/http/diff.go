@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 

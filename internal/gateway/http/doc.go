@@ -1,5 +1,5 @@
 // Package http serves the files of file systems over HTTP, to browsers, to tools like
-// curl, and to the command line and the SDK (internal/files has their side).
+// curl, and to the command line and the SDK (internal/api/files has their side).
 //
 // # Methods
 //

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // A name that is there is no pattern, and a request that fails is no reason to find less.

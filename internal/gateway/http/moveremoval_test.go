@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 

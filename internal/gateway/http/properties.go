@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/net/webdav"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 

@@ -4,7 +4,7 @@ import (
 	nethttp "net/http"
 	"strconv"
 
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 

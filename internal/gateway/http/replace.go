@@ -3,7 +3,7 @@ package http
 import (
 	"strings"
 
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
 )
 
 // keepAttributes gives an uploaded file what a write into the file at old would have kept.

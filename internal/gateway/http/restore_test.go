@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/fs/fstest"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
 )
 
 const dayLong = 24 * time.Hour

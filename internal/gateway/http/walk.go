@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/atollstore/atoll/internal/formats/value"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/value"
 	"github.com/atollstore/atoll/mimei"
 )
 

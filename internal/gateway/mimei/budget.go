@@ -5,7 +5,7 @@ import (
 	"errors"
 	"io"
 
-	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/mimei"
 )

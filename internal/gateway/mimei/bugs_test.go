@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 	"github.com/atollstore/atoll/mimei"
 )
 

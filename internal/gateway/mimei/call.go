@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/value"
+	"github.com/atollstore/atoll/internal/formats/value"
 	"github.com/atollstore/atoll/mimei"
 )
 

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/cluster/listen"
 )
 
 // ReleaseDead rolls back the transactions of the handles that dead connections used last, and stops

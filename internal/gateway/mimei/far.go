@@ -10,10 +10,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/await"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/await"
+	"github.com/atollstore/atoll/internal/formats/value"
 	"github.com/atollstore/atoll/internal/medium/fs"
-	"github.com/atollstore/atoll/internal/value"
 	"github.com/atollstore/atoll/mimei"
 )
 

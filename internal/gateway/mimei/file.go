@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/formats/value"
 	files "github.com/atollstore/atoll/internal/medium/fs"
-	"github.com/atollstore/atoll/internal/value"
 	"github.com/atollstore/atoll/mimei"
 )
 

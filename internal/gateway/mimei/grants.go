@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/cluster/auth"
 	"github.com/atollstore/atoll/mimei"
 )
 

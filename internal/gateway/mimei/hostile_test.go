@@ -13,9 +13,9 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/tiertest"
-	"github.com/atollstore/atoll/internal/value"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/formats/value"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // absent is a cluster that does not answer. Other methods than these panic.

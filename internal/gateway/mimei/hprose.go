@@ -12,7 +12,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"github.com/atollstore/atoll/internal/value"
+	"github.com/atollstore/atoll/internal/formats/value"
 	"github.com/atollstore/atoll/mimei"
 )
 

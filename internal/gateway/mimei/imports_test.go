@@ -9,7 +9,7 @@ import (
 	"time"
 
 	gateway "github.com/atollstore/atoll/internal/gateway/mimei"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 	"github.com/atollstore/atoll/mimei"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
-	"github.com/atollstore/atoll/internal/value"
+	"github.com/atollstore/atoll/internal/formats/value"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 	"github.com/atollstore/atoll/mimei"
 )
 

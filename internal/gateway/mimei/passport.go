@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/value"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/formats/value"
 	"github.com/atollstore/atoll/mimei"
 )
 

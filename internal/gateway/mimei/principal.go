@@ -3,9 +3,9 @@ package mimei
 import (
 	"context"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/auth"
 )
 
 // MiMei's rights can give a user more than ownership does, so the backend is not asked in the

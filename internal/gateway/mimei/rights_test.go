@@ -3,7 +3,7 @@ package mimei_test
 import (
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 	"github.com/atollstore/atoll/mimei"
 )
 

@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/auth"
-	"github.com/atollstore/atoll/internal/retry"
-	"github.com/atollstore/atoll/internal/value"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/cluster/auth"
+	"github.com/atollstore/atoll/internal/formats/value"
 	"github.com/atollstore/atoll/mimei"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // argsKey is the context key of a call's arguments, from which grow estimates its size.

@@ -12,7 +12,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/mimei"
 )

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/formats/value"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/pki"
-	"github.com/atollstore/atoll/internal/retry"
-	"github.com/atollstore/atoll/internal/value"
 	"github.com/atollstore/atoll/mimei"
 )
 

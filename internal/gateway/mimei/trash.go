@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/mimei"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/mimei"
 )

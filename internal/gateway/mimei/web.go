@@ -17,10 +17,10 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/budget"
-	machine "github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/value"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
+	machine "github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/formats/value"
 	"github.com/atollstore/atoll/mimei"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/activation"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // InheritedListeners returns the sockets that systemd, or a client such as

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 func TestAttachmentBytes(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // Durable writes wait for one another in the device's log anyway, so a goroutine for each gains nothing. The reader

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/qos"
 	"github.com/atollstore/atoll/internal/gateway/nbd/nbdtest"
-	"github.com/atollstore/atoll/internal/qos"
 )
 
 // batchDisk records the sizes of its batches.

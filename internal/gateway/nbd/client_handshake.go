@@ -10,7 +10,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // DialOptions configures the client side.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // loan is the client's side of a share.

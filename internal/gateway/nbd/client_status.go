@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Extent is a part of an export in one state.

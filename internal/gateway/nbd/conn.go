@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/qos"
 )
 
 const (

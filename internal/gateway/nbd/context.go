@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Names of metadata contexts.

@@ -3,7 +3,7 @@ package nbd
 import (
 	"context"
 
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // Device is what an export is made of. Its methods may be called concurrently,

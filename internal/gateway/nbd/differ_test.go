@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // TestDifferential sends the same random requests, good and bad, to this server

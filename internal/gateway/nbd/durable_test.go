@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // durableShelf makes the exports of a shelf durable.

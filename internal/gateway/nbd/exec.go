@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 const (

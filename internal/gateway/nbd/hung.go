@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/base/budget"
 )
 
 // The memory of a request cannot be reclaimed while its device hangs, and a few such devices can hold a whole share. So

@@ -25,11 +25,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/gateway/nbd/nbdtest"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/host/hosttest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // eventually waits until fn is true.

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/base/qos"
 )
 
 // Limited returns a device that keeps the use of dev to the limits of q, which

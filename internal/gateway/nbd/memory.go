@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/base/budget"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // Pool spreads requests over several connections to one export. All methods may

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/atollstore/atoll/internal/budget"
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // maxPiece is the size of the largest buffer; larger payloads are split.

@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // DefaultPort is where NBD servers listen.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // slowFS takes as long to read as a disk, and notes how many reads there were at once.

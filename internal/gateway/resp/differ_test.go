@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/gateway/resp"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // redis starts the real server on a socket.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // exec runs commands as a transaction and returns the reply to EXEC. Words are parted by

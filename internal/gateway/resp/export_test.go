@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/base/budget"
 )
 
 // Idle does what the server would if nothing happened for long.

@@ -18,9 +18,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/await"
-	"github.com/atollstore/atoll/internal/mux"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/await"
+	"github.com/atollstore/atoll/internal/base/mux"
 )
 
 // A database that another server has open is used there: commands that need it go to

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/formats/rdb/rdbtest"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/rdb/rdbtest"
 )
 
 // startExpiring returns a server whose hash h has the field "stays", and loses another one with

@@ -3,7 +3,7 @@ package resp
 import (
 	"testing"
 
-	"github.com/atollstore/atoll/internal/lua"
+	"github.com/atollstore/atoll/internal/formats/lua"
 )
 
 // Replies stop growing where their connection would end.

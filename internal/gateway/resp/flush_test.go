@@ -7,7 +7,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // Too many keys to remove one by one are flushed in transactions and scripts too, as a part of these.

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/formats/rdb"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/rdb"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 const (

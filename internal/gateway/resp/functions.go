@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/lua"
+	"github.com/atollstore/atoll/internal/formats/lua"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/gateway/resp"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // Who asks for a reply of 100 GB loses the connection, and others go on.

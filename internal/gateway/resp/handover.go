@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 const (

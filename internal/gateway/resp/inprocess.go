@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // InProcess returns the error with which another server of this process relays a database's commands to s.

@@ -5,8 +5,8 @@ import (
 	"context"
 	"sync"
 
+	"github.com/atollstore/atoll/internal/formats/rdb"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/rdb"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/lua"
+	"github.com/atollstore/atoll/internal/formats/lua"
 )
 
 // How replies become Lua values, and Lua values become replies.

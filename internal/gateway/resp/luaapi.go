@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/lua"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/formats/lua"
 )
 
 // This file defines what scripts see beyond Lua's libraries: the table redis, and global variables that cannot be

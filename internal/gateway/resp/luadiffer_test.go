@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // numberFrom returns the number in an environment variable, if that is set.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/gateway/resp"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/budget"
-	"github.com/atollstore/atoll/internal/lua"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/formats/lua"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/base/budget"
 )
 
 // A connection has a claim on the server's budget for its large requests, its transaction and the

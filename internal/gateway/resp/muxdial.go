@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/atollstore/atoll/internal/mux"
+	"github.com/atollstore/atoll/internal/base/mux"
 )
 
 // A gateway forwards the sessions of all its clients to a primary as streams of one link. It offers the

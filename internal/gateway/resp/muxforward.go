@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/mux"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/mux"
 )
 
 // The loop itself forwards requests on a link, so that those of a whole round leave in one write. It also

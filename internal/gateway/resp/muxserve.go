@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/atollstore/atoll/internal/mux"
+	"github.com/atollstore/atoll/internal/base/mux"
 )
 
 // At the primary, each stream of a gateway's link is a conn. It differs from a client with a socket

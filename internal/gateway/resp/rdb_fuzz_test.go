@@ -8,13 +8,13 @@ import (
 	"os"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/formats/rdb"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/rdb"
 )
 
 // A value that RESTORE accepts leaves the database consistent, and DUMP's payload of it is accepted too.
 func FuzzRestoreRedisPayload(f *testing.F) {
-	file, err := os.ReadFile("../../rdb/testdata/redis-7.0.rdb")
+	file, err := os.ReadFile("../../formats/rdb/testdata/redis-7.0.rdb")
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -13,12 +13,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/formats/rdb"
+	"github.com/atollstore/atoll/internal/formats/rdb/rdbtest"
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/rdb"
-	"github.com/atollstore/atoll/internal/rdb/rdbtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // ours is a server for transfers, with a client.
@@ -208,7 +208,7 @@ func TestKeysDoNotExpireDuringAnImport(t *testing.T) {
 }
 
 func golden(t testing.TB, server string) []byte {
-	file, err := os.ReadFile("../../rdb/testdata/" + server + ".rdb")
+	file, err := os.ReadFile("../../formats/rdb/testdata/" + server + ".rdb")
 	if err != nil {
 		t.Fatal(err)
 	}

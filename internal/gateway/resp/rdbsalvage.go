@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/atollstore/atoll/internal/formats/rdb"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/rdb"
 )
 
 // salvageHeader returns what an export needs before the keys, as far as it can be read.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // The session of a client that tracks keys begins with CLIENT TRACKING, and the primary pushes

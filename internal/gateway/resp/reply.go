@@ -5,7 +5,7 @@ import (
 	"math"
 	"strconv"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/gateway/resp"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A SORT whose result would have 5 GB is refused, and changes nothing.

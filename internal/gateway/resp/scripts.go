@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/atollstore/atoll/internal/lua"
+	"github.com/atollstore/atoll/internal/formats/lua"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 

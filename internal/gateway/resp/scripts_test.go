@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/gateway/resp"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // luaLines are scripts whose answers are those of Redis. They run in this order on a key.

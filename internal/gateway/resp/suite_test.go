@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 var suiteTable = flag.Bool("suite-table", false, "write the results of Redis's suite into docs/reference/compatibility.md")

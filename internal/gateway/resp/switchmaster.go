@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // Some Sentinel clients ask for a master once, and then rely on events. Others drop their connections at an event, and

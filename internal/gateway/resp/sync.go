@@ -14,9 +14,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/formats/rdb"
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/rdb"
 )
 
 // SYNC gives "redis-cli --rdb" a file with the user's numbered databases, each from a snapshot

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // CLIENT TRACKING tells a client which keys to drop from its cache. Keys are tracked at their

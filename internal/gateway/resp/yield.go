@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // When go-redis or node-redis learns of a new master, it drops its connections to the old one and repeats their

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 func TestHealthAddresses(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"net/url"
 	"sync/atomic"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/locate"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/medium/locate"
 )
 
 // These headers are protocol between servers. They are removed from the requests of clients.

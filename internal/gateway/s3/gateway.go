@@ -7,13 +7,13 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/await"
-	"github.com/atollstore/atoll/internal/budget"
-	"github.com/atollstore/atoll/internal/locate"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/await"
+	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/medium/locate"
 	"github.com/atollstore/atoll/internal/medium/volume"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 const (

@@ -21,8 +21,8 @@ import (
 
 	library "github.com/minio/minio-go/v7/pkg/signer"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/locate"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/medium/locate"
 )
 
 // The primary answers another server's large GET with locations, as package locate specifies. It holds the file

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/locate"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/medium/locate"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	library "github.com/minio/minio-go/v7/pkg/signer"
 
-	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/base/budget"
 )
 
 // credentialsV2 returns the parameters with which another project's library presigns a request for Alice.

@@ -11,7 +11,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium/pebblefs"
 )
 

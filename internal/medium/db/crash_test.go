@@ -12,10 +12,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // calls returns a function for each "command key name".

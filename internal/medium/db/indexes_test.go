@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 func queueMember(i int) []byte { return fmt.Appendf(nil, "%06d", i) }

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/medium/db"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // Hundreds of databases are open at once in the memory that they share.

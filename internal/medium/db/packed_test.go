@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 func openPacking(t *testing.T, packing bool) *DB {

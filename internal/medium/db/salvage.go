@@ -5,7 +5,7 @@ import (
 	"context"
 	"math/big"
 
-	"github.com/atollstore/atoll/internal/holes"
+	"github.com/atollstore/atoll/internal/base/holes"
 )
 
 // readFailed fails the database, unless Snapshot.Try takes the error.

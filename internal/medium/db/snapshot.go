@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Snapshot is a database as it was at one moment. One goroutine at a time may use it.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // StreamID is the id of an entry of a stream: a time in ms, and a number among those of

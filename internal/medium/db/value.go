@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Tag is the type of a value.

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // After a crash, changes wait even for the cache of a mount that cannot be recovered.

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // scene is a small tree whose index a test damages: d with the files a and b and the empty

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // sharer returns a session without the lease that has made a file and keeps a journal.

@@ -6,7 +6,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // seg is a run of pages of a file that are not in the volume yet. What lies

@@ -11,7 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/medium/fs/fstest"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // A directory with very many entries is made, listed, looked through and emptied. ATOLL_FS_ENTRIES

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/budget"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // The heap that lease tables really take stays within their share, however many file systems fill them.

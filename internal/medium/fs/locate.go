@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/atollstore/atoll/internal/locate"
+	"github.com/atollstore/atoll/internal/medium/locate"
 	"github.com/atollstore/atoll/internal/medium/volume"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // The lock table decides on the locks of all mounts. Only a kernel with the cache lease keeps its

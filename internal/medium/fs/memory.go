@@ -3,9 +3,9 @@ package fs
 import (
 	"time"
 
-	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/medium/pebblefs"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 // inodeBytes is about how much memory an inode takes.

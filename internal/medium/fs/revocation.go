@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // A change first revokes other clients' read leases, with no lock held, so that nobody sees the new state while a cache

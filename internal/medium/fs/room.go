@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/medium/pebblefs"
-	"github.com/atollstore/atoll/internal/retry"
 )
 
 // dataStart is the first page of the volume that is for data; below is the index.

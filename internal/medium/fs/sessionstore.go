@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Close stores the parked sessions as its last change to the index, for the next opening only: after

@@ -14,8 +14,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/base/retry"
 )
 
 // What is removed may be kept for a while in the directory .trash of the root, as JuiceFS

@@ -11,7 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs/fstest"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
 	"github.com/atollstore/atoll/internal/medium/volume"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // detach goes on with a copy of a tree that shares nothing with it, and is durable.

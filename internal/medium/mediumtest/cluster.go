@@ -18,16 +18,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/crypt"
+	"github.com/atollstore/atoll/internal/base/crypt/crypttest"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/crypt"
-	"github.com/atollstore/atoll/internal/crypt/crypttest"
-	"github.com/atollstore/atoll/internal/host/hosttest"
-	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/catalog/kv"
 	"github.com/atollstore/atoll/internal/medium"
-	"github.com/atollstore/atoll/internal/node"
-	"github.com/atollstore/atoll/internal/stream"
-	"github.com/atollstore/atoll/internal/wire"
+	"github.com/atollstore/atoll/internal/storage/node"
+	"github.com/atollstore/atoll/internal/storage/stream"
+	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
 // Cluster is a catalog and storage nodes. Its methods may be called

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"path"
 
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // Files returns the contents of all files on all nodes' disks, by node and path.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/node"
-	"github.com/atollstore/atoll/internal/wire"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/storage/node"
+	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
 // link is a node as one process reaches it. Answers to a process that is cut

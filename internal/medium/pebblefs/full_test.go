@@ -15,13 +15,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/medium/fs/fstest"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
 	"github.com/atollstore/atoll/internal/medium/pebblefs"
 	"github.com/atollstore/atoll/internal/medium/volume"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // scarceVolume returns a new volume whose space can be made to run out.

@@ -5,8 +5,8 @@ import (
 	"io"
 	"sync"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // aheadBytes is how much of a file is read at once for who goes through it. Volumes keep reads

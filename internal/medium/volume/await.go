@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // A wait for the reaper or the compactor lasts maxPolls times pollEvery at most.

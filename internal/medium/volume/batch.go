@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/qos"
-	"github.com/atollstore/atoll/internal/segment"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/qos"
+	"github.com/atollstore/atoll/internal/storage/segment"
 )
 
 // TryWriteRuns makes independent durable writes as one entry of the log, and sorts the list. It returns false and

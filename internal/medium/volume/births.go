@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // births says when the contents of a segment were written, so that a compaction can pass over a version

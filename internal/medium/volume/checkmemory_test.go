@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 func TestCheckOfManySegmentsStaysSmall(t *testing.T) {

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium"
-	"github.com/atollstore/atoll/internal/segment"
+	"github.com/atollstore/atoll/internal/storage/segment"
 )
 
 const (

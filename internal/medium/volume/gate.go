@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // gate counts operations that are inside, in two groups, so that one can wait

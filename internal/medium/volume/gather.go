@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // gatherRun is the number of pages from which even a single run is gathered, because reordering may have split it.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 type unavailableGatherer struct{}

@@ -3,7 +3,7 @@ package volume
 import (
 	"unsafe"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // sparseMax is how many entries a leaf holds as a list before it becomes an

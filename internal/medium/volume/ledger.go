@@ -1,6 +1,6 @@
 package volume
 
-import "github.com/atollstore/atoll/internal/atoll"
+import "github.com/atollstore/atoll/internal/base/atoll"
 
 // ledger sums up by how much the live blocks of each segment changed between
 // two versions of the map, and by how much the number of mapped pages did. A

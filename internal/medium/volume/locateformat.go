@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium"
 )
 
-// encodedExtent is the size of an extent in the protocol that internal/locate specifies.
+// encodedExtent is the size of an extent in the protocol that internal/medium/locate specifies.
 const encodedExtent = 24
 
 // AppendTo encodes l for another server.

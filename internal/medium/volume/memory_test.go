@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/budget"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // Maps and write caches draw on the budget, keep to it, and give it back.

@@ -3,7 +3,7 @@ package volume
 import (
 	"time"
 
-	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 // withMinimum is a Store whose appends can wait for a minimum of replicas.

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // The disk refuses its nth write, for each n in turn: once, or that and all later ones

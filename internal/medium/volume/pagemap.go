@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/budget"
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // pageMap is the tree with its lock and the loading of what is not in memory.

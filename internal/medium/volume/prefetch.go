@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // prefetch has a source read those of the listed map pages that exist, if they are several.

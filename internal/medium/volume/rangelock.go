@@ -6,7 +6,7 @@ import (
 	"sort"
 	"sync"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // rangeLock serialises work on overlapping ranges of pages, in the order of

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium"
 )
 

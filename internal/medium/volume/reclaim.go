@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/qos"
 	"github.com/atollstore/atoll/internal/medium"
-	"github.com/atollstore/atoll/internal/qos"
-	"github.com/atollstore/atoll/internal/segment"
+	"github.com/atollstore/atoll/internal/storage/segment"
 )
 
 // Reclaim waits as long as it can, since the longer a segment lies the more of it

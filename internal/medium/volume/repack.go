@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/medium"
 )
 

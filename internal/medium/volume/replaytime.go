@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // A replay reads the header of each batch, and each node of the map that the log changes. On hard

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/medium"
-	"github.com/atollstore/atoll/internal/segment"
+	"github.com/atollstore/atoll/internal/storage/segment"
 )
 
 // Salvage checkpoints what replay finds in a medium that was opened with Options.Salvage, so that the next

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // source is a map to be walked: that of a version, or the present one. Equal

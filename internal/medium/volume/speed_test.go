@@ -16,14 +16,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/catalog/kv"
 	"github.com/atollstore/atoll/internal/medium"
-	storage "github.com/atollstore/atoll/internal/node"
-	"github.com/atollstore/atoll/internal/stream"
-	"github.com/atollstore/atoll/internal/wire"
+	storage "github.com/atollstore/atoll/internal/storage/node"
+	"github.com/atollstore/atoll/internal/storage/stream"
+	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
 // Measurements on a real disk, three nodes in one process and the catalog in

@@ -3,11 +3,11 @@ package volume
 import (
 	"context"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/medium"
-	"github.com/atollstore/atoll/internal/segment"
+	"github.com/atollstore/atoll/internal/storage/segment"
 )
 
 // Store is the medium under a volume: its log, its root and its counts. The

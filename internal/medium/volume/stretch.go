@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/budget"
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/base/host"
 )
 
 // Who makes one long read after the other, as a download does, leaves the disks idle while

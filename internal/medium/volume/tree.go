@@ -1,7 +1,7 @@
 package volume
 
 import (
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // The page table has three levels of fixed shape: the top has one entry per GiB

@@ -3,7 +3,7 @@ package volume
 import (
 	"slices"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // version is a frozen state of a tree that shares its nodes and leaves. While

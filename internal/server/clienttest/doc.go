@@ -6,9 +6,9 @@ package clienttest
 
 import (
 	"github.com/atollstore/atoll/internal/api"
-	"github.com/atollstore/atoll/internal/frontend"
-	"github.com/atollstore/atoll/internal/mediaset"
-	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/server/frontend"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 // Server is the part of *server.Server that this package uses.

@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/atollstore/atoll/internal/crypt/crypttest"
-	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/base/crypt/crypttest"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
 )
 
 // Main runs the tests of a package that starts servers, checks for leaks, and exits.

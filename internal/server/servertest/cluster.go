@@ -6,7 +6,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // The functions in this file start servers that stop after their test. Each has its own directory

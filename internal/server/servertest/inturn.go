@@ -11,7 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // NewForManyMedia starts a server for UseInTurn. At full size it has the default memory, and measures the process.

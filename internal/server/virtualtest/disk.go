@@ -3,8 +3,8 @@ package virtualtest
 import (
 	"time"
 
-	"github.com/atollstore/atoll/internal/disks"
-	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/cluster/disks"
 )
 
 // timedDirs are real directories whose reads, writes and syncs take virtual time, so that other work interleaves

@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
+	"github.com/atollstore/atoll/internal/catalog/kv"
+	"github.com/atollstore/atoll/internal/cluster/disks"
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/gateway/resp/resptest"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/host/hosttest"
-	"github.com/atollstore/atoll/internal/kv"
 )
 
 // current is nil in a process whose tests run in real time.

@@ -6,9 +6,9 @@ import (
 	"net"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/host/hosttest"
 )
 
 // The exported functions in this file use the network in memory in virtual time, and the kernel's otherwise.

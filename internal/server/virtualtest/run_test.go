@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/server/virtualtest"
-	"github.com/atollstore/atoll/internal/tiertest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 const flawVariable = "ATOLL_TEST_FLAW"

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 const (

@@ -1,0 +1,295 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
+)
+
+const (
+	bucketsFormat = 1
+	// maxBucketRules exceeds what the S3 gateway lets clients set.
+	maxBucketRules = 512 << 10
+	// maxRecordRaces bounds the attempts to change a record that others change too.
+	maxRecordRaces = 16
+)
+
+// bucketOffer is what S3 clients need of a mirror's media besides their pages. source.go describes its JSON.
+type bucketOffer struct {
+	Format  int                  `json:"format"`
+	Buckets []offeredBucket      `json:"buckets,omitempty"`
+	Keys    []catalog.CarriedKey `json:"keys,omitempty"`
+}
+
+type offeredBucket struct {
+	Index   int                 `json:"index"`
+	Name    string              `json:"name"`
+	Enabled bool                `json:"enabled,omitempty"`
+	Owner   catalog.MirrorOwner `json:"owner"`
+	Rules   string              `json:"rules,omitempty"`
+}
+
+// offerBuckets returns the JSON of a bucketOffer, or "" if the mirror has no buckets.
+func (g *Manager) offerBuckets(ctx context.Context, m catalog.Mirror) (string, error) {
+	offer := bucketOffer{Format: bucketsFormat}
+	for i := range m.Media {
+		rec, err := g.member(ctx, m, i)
+		if err != nil {
+			return "", err
+		}
+		if !settings.HasBucketPages(rec) {
+			continue
+		}
+		name := cmp.Or(rec.Owner, catalog.Root)
+		u, err := g.cat.User(ctx, name)
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return "", err
+		}
+		offer.Buckets = append(offer.Buckets, offeredBucket{
+			Index: i, Name: rec.Name, Enabled: settings.IsBucket(rec), Rules: settings.BucketRules.Of(rec),
+			Owner: catalog.MirrorOwner{Name: name, Strict: u.Strict, Directory: u.Directory},
+		})
+	}
+	if len(offer.Buckets) == 0 {
+		return "", nil
+	}
+	var err error
+	if offer.Keys, err = g.keysFor(ctx, offer.Buckets); err != nil {
+		return "", err
+	}
+	text, err := json.Marshal(offer)
+	return string(text), err
+}
+
+// bucketOf returns the first of buckets that a key was made for: as a key of its owner, or limited to it.
+func bucketOf(buckets []offeredBucket, user, limit, limitOwner string) (offeredBucket, bool) {
+	for _, b := range buckets {
+		ownersKey := limit == "" && user == b.Owner.Name
+		limitedKey := limit == b.Name && cmp.Or(limitOwner, user) == b.Owner.Name
+		if b.Enabled && (ownersKey || limitedKey) {
+			return b, true
+		}
+	}
+	return offeredBucket{}, false
+}
+
+// keysFor returns the keys of buckets. An administrator's key for one bucket becomes a key of its
+// owner, with the same reach, because the follower makes nobody an administrator.
+func (g *Manager) keysFor(ctx context.Context, buckets []offeredBucket) (carried []catalog.CarriedKey, err error) {
+	keys, err := g.cat.AccessKeys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	users := map[string]catalog.User{}
+	for _, k := range keys {
+		b, found := bucketOf(buckets, k.User, k.Bucket, k.BucketOwner)
+		if !found {
+			continue
+		}
+		u, known := users[k.User]
+		if !known {
+			if u, err = g.cat.User(ctx, k.User); err != nil && !errors.Is(err, atoll.ErrNotExist) {
+				return nil, err
+			}
+			users[k.User] = u
+		}
+		if !k.Usable(u) || u.Name != b.Owner.Name && !u.Admin {
+			continue
+		}
+		c, err := k.Carried(g.media.MediumOptions().Keys)
+		if err != nil {
+			return nil, err
+		}
+		c.User = b.Owner.Name
+		carried = append(carried, c)
+	}
+	return carried, nil
+}
+
+// parseBuckets returns the zero offer for "" and for a format that it does not know.
+func parseBuckets(text string, media int) (offer bucketOffer, err error) {
+	if text == "" {
+		return offer, nil
+	}
+	err = json.Unmarshal([]byte(text), &offer)
+	if offer.Format > bucketsFormat {
+		return bucketOffer{}, nil
+	}
+	if err != nil || offer.Format != bucketsFormat || len(offer.Buckets) > media {
+		return bucketOffer{}, fmt.Errorf("the description of the buckets cannot be read: %w", atoll.ErrInvalid)
+	}
+	for _, b := range offer.Buckets {
+		validRules := b.Rules == "" || len(b.Rules) <= maxBucketRules && json.Valid([]byte(b.Rules))
+		validOwner := catalog.CheckUserName(b.Owner.Name) == nil && (b.Owner.Directory == "" || catalog.ValidateDirectory(b.Owner.Directory) == nil)
+		if b.Index < 0 || b.Index >= media || !validRules || !validOwner {
+			return bucketOffer{}, fmt.Errorf("the description of bucket %.80q is malformed: %w", b.Name, atoll.ErrInvalid)
+		}
+	}
+	return offer, nil
+}
+
+// followBuckets gives a follower's buckets the rules and owners of the other cluster's, and puts their keys on standby (MR9).
+func (g *Manager) followBuckets(ctx context.Context, m catalog.Mirror, r *atollv1.ExchangeMirrorResponse) error {
+	offer, err := parseBuckets(r.Buckets, len(m.Media))
+	level := g.cat.State().Cluster.Level
+	if len(offer.Buckets) == 0 || level < catalog.LevelS3 {
+		return g.tolerate(m, err)
+	}
+	if m, err = g.find(ctx, m.Name, m.ID); err == nil {
+		err = requirePending(m, r.Newest)
+	}
+	if err != nil {
+		return err
+	}
+	var sameName []offeredBucket // Under another name, a bucket is not the one that the keys were made for.
+	var owners []catalog.MirrorOwner
+	for _, b := range offer.Buckets {
+		rec, err := g.followBucket(ctx, m, b)
+		if err := g.tolerate(m, err); err != nil {
+			return err
+		}
+		if err == nil && rec.Name == b.Name {
+			sameName = append(sameName, b)
+		}
+		if err == nil && !slices.Contains(owners, b.Owner) {
+			owners = append(owners, b.Owner)
+		}
+	}
+	if level < catalog.LevelStandbyKeys {
+		return nil
+	}
+	_, err = g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
+		now.Owners = owners
+		return requirePending(*now, r.Newest)
+	})
+	if err != nil {
+		return err
+	}
+	return g.followKeys(ctx, m, slices.DeleteFunc(offer.Keys, func(k catalog.CarriedKey) bool {
+		b, found := bucketOf(sameName, k.User, k.Bucket, k.BucketOwner)
+		return !found || k.User != b.Owner.Name
+	}))
+}
+
+// followBucket changes a medium's record if it differs from b.
+func (g *Manager) followBucket(ctx context.Context, m catalog.Mirror, b offeredBucket) (rec catalog.Medium, err error) {
+	enabled := ""
+	if b.Enabled {
+		enabled = api.BucketOn
+	}
+	err = untilNoConflict(func() (err error) {
+		if rec, err = g.member(ctx, m, b.Index); err != nil {
+			return err
+		}
+		next := rec
+		if b.Owner.Name != cmp.Or(rec.Owner, catalog.Root) {
+			next.Owner, err = b.Owner.Name, g.opts.Control.CheckReserved(ctx, rec.Name, b.Owner.Name)
+		}
+		settings.BucketRules.Set(&next, b.Rules)
+		if err = cmp.Or(err, settings.ChangeProperties(&next, map[string]string{api.BucketProperty: enabled})); err != nil {
+			return fmt.Errorf("bucket %q: %w", rec.Name, err)
+		}
+		if next.Owner != rec.Owner || !maps.Equal(next.Props, rec.Props) {
+			rec, err = g.cat.UpdateMedium(ctx, next)
+		}
+		return err
+	})
+	return rec, err
+}
+
+// followKeys makes offered the keys that a mirror has brought.
+func (g *Manager) followKeys(ctx context.Context, m catalog.Mirror, offered []catalog.CarriedKey) error {
+	ring, wanted := g.media.MediumOptions().Keys, map[string]bool{}
+	for _, k := range offered {
+		wanted[k.ID] = true
+	}
+	err := g.eachKey(ctx, m, func(k catalog.AccessKey) error {
+		if wanted[k.ID] {
+			return nil
+		}
+		return g.cat.DetachAccessKey(ctx, k, m.ID, false, ring)
+	})
+	if err != nil || len(offered) == 0 {
+		return err
+	}
+	return untilNoConflict(func() error {
+		keys, err := g.cat.ImportKeys(ctx, ring)
+		for i := 0; i < len(offered) && err == nil; i++ {
+			err = g.tolerate(m, keys.AddStandby(ctx, offered[i], m.ID))
+		}
+		return err
+	})
+}
+
+// activateKeys creates the missing owners of a mirror's buckets, and lets clients use the keys on standby.
+func (g *Manager) activateKeys(ctx context.Context, m catalog.Mirror) error {
+	users := map[string]catalog.User{}
+	for _, o := range m.Owners {
+		u, err := g.opts.Control.EnsureUser(ctx, catalog.User{Name: o.Name, Strict: o.Strict, Directory: o.Directory})
+		if err == nil {
+			users[o.Name] = u
+		}
+		if err := g.tolerate(m, err); err != nil {
+			return err
+		}
+	}
+	return g.eachKey(ctx, m, func(k catalog.AccessKey) error {
+		u, exists := users[k.User]
+		if !k.Standby || !exists {
+			return nil
+		}
+		return g.cat.ActivateAccessKey(ctx, k, u, g.media.MediumOptions().Keys)
+	})
+}
+
+// detachKeys removes the keys on standby of a mirror that ends. The others become this cluster's own.
+func (g *Manager) detachKeys(ctx context.Context, m catalog.Mirror) error {
+	return g.eachKey(ctx, m, func(k catalog.AccessKey) error {
+		return g.cat.DetachAccessKey(ctx, k, m.ID, !k.Standby, g.media.MediumOptions().Keys)
+	})
+}
+
+// eachKey calls fn for the keys that a mirror has brought. After ErrConflict it reads them again and starts over.
+func (g *Manager) eachKey(ctx context.Context, m catalog.Mirror, fn func(catalog.AccessKey) error) error {
+	return untilNoConflict(func() error {
+		keys, err := g.cat.AccessKeys(ctx)
+		for i := 0; i < len(keys) && err == nil; i++ {
+			if slices.Contains(keys[i].Mirrors, m.ID) {
+				err = g.tolerate(m, fn(keys[i]))
+			}
+		}
+		return err
+	})
+}
+
+// untilNoConflict repeats a change of records while another server's gets in its way.
+func untilNoConflict(change func() error) (err error) {
+	for range maxRecordRaces {
+		if err = change(); !errors.Is(err, atoll.ErrConflict) {
+			break
+		}
+	}
+	return err
+}
+
+// tolerate logs an error that no retry cures, and returns any other. A key or an owner that this
+// cluster refuses must hold up neither the data nor a promotion.
+func (g *Manager) tolerate(m catalog.Mirror, err error) error {
+	for _, kind := range []error{atoll.ErrInvalid, atoll.ErrDenied, atoll.ErrTooLarge, atoll.ErrUnsupported, atoll.ErrNoSpace} {
+		if errors.Is(err, kind) {
+			g.log.Warn("rules, owner or access key of a mirrored bucket not taken over", "mirror", m.Name, "err", err)
+			return nil
+		}
+	}
+	return err
+}

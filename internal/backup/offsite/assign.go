@@ -1,0 +1,62 @@
+package offsite
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+)
+
+// ruleOf returns the rule that copies a medium to a remote, or the zero rule. A medium that is
+// still being restored has none.
+func ruleOf(st *catalog.State, remote string, rec catalog.Medium) catalog.RemoteRule {
+	if mediaset.Receiving(rec) && !mediaset.Mirrored(rec) {
+		return catalog.RemoteRule{}
+	}
+	rule, _ := st.RuleOf(remote, rec.Name)
+	return rule
+}
+
+// AssignRules enters each medium's present rule into the records of its copies, from which status,
+// health and metrics tell what is overdue.
+func AssignRules(ctx context.Context, cat *catalog.Catalog) error {
+	inUse := len(cat.State().RemoteRules) > 0
+	for _, c := range cat.State().RemoteCopies {
+		inUse = inUse || c.Rule != "" && !c.Trashed
+	}
+	if !inUse {
+		return nil
+	}
+	var failure error
+	err := cat.EachMedium(ctx, "", func(rec catalog.Medium) {
+		st := cat.State()
+		for remote := range st.Remotes {
+			rule, c := ruleOf(st, remote, rec), st.RemoteCopies[catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote}]
+			if !assign(&c, rule) {
+				continue
+			}
+			_, err := cat.UpdateRemoteCopy(ctx, rec, remote, func(c *catalog.RemoteCopy) { assign(c, ruleOf(cat.State(), remote, rec)) })
+			if !errors.Is(err, atoll.ErrNotExist) {
+				failure = cmp.Or(failure, err)
+			}
+		}
+	})
+	return cmp.Or(err, failure)
+}
+
+// assign gives a record to a rule, or to none, and reports whether that has changed it. A rule
+// replaces the medium's own remote schedule.
+func assign(c *catalog.RemoteCopy, rule catalog.RemoteRule) bool {
+	if c.Rule == rule.Name && (rule.Name == "" || c.Keep == rule.Keep) {
+		return false
+	}
+	periods, _ := settings.ParseSchedule(rule.Keep) // The schedule was checked when it was set.
+	c.Rule, c.Keep, c.Interval, c.Since = rule.Name, rule.Keep, settings.Interval(periods), time.Now().UTC()
+	c.Scheduled, c.Wanted, c.Error = false, 0, ""
+	return true
+}

@@ -1,0 +1,93 @@
+package offsite
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// nextRun is the ID of the group that a preview assumes.
+const nextRun = "next"
+
+// ExpiringWithRule returns the copies that would be deleted because a rule is set, by the end of the run that
+// then begins. A paused rule counts as resumed. The listing must be of all media.
+func (l Listing) ExpiringWithRule(ctx context.Context, cat *catalog.Catalog, rule catalog.RemoteRule, now time.Time) ([]Copy, error) {
+	st, previous := cat.State(), cat.State().RemoteRules[rule.Name]
+	rule.Paused, previous.Paused = false, false
+	changed := &catalog.State{RemoteRules: map[string]catalog.RemoteRule{}}
+	maps.Copy(changed.RemoteRules, st.RemoteRules)
+	changed.RemoteRules[rule.Name] = rule
+
+	before, after, members := map[string]policy{}, map[string]policy{}, map[string]bool{}
+	for key, c := range st.RemoteCopies {
+		next, _ := changed.RuleOf(rule.Remote, c.Name)
+		if key.Remote != rule.Remote || next.Name == "" {
+			continue
+		}
+		source := sourceName(st.Cluster.ID, key.Medium)
+		after[source] = policyOf(next) // A medium may return to a wider rule, which has old copies of it.
+		if c.Rule == next.Name || next.Name == previous.Name && previous.Covers(c.Name) {
+			before[source] = policyOf(st.RemoteRules[next.Name])
+		}
+		if next.Name == rule.Name && !c.Trashed {
+			members[source] = true
+		}
+	}
+	expiring, err := l.withRun(rule.Name, members, now).expiredOnlyUnder(after, before)
+	if err != nil {
+		return nil, err
+	}
+	aged, err := l.agedOut(ctx, cat, []catalog.RemoteRule{rule}, now)
+	if err != nil {
+		return nil, err
+	}
+	agedAnyway, err := l.agedOut(ctx, cat, []catalog.RemoteRule{previous}, now)
+	return append(expiring, without(aged, agedAnyway)...), err
+}
+
+// ExpiringWithSchedules returns the copies that would be deleted because media get remote schedules with these retentions.
+func (l Listing) ExpiringWithSchedules(st *catalog.State, keep map[atoll.MediumID]string) ([]Copy, error) {
+	before := policiesOf(st, l.remote)
+	after := maps.Clone(before)
+	for id, text := range keep {
+		after[sourceName(st.Cluster.ID, id)] = policy{keep: text}
+	}
+	return l.expiredOnlyUnder(after, before)
+}
+
+// withRun returns the listing as it will be once a rule has copied its members, given by their sources.
+func (l Listing) withRun(rule string, members map[string]bool, now time.Time) Listing {
+	l.media = slices.Clone(l.media)
+	size := len(filter(l.media, func(h history) bool { return members[h.source] }))
+	next := Copy{Meta: Metadata{Scheduled: true, Rule: rule, Member: catalog.CopyGroup{Series: rule, ID: nextRun, Time: now, Size: size}}}
+	for i, h := range l.media {
+		if members[h.source] {
+			next.ID, next.Medium, next.Time = nextRun, h.source, now
+			next.Meta.Marks = h.copies[len(h.copies)-1].Meta.Marks // The run keeps the same marked versions.
+			l.media[i].copies = append(slices.Clip(h.copies), next)
+		}
+	}
+	return l
+}
+
+// expiredOnlyUnder returns the copies that expire under some policies, but not under others.
+func (l Listing) expiredOnlyUnder(policies, others map[string]policy) ([]Copy, error) {
+	old, err := l.expiredUnder(policies)
+	if err != nil {
+		return nil, err
+	}
+	anyway, err := l.expiredUnder(others)
+	return without(old, anyway), err
+}
+
+func without(copies, others []Copy) []Copy {
+	ids := map[string]bool{}
+	for _, c := range others {
+		ids[c.ID] = true
+	}
+	return filter(copies, func(c Copy) bool { return !ids[c.ID] })
+}

@@ -1,0 +1,248 @@
+//go:build linux
+
+package cli
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/client/attach"
+	"github.com/atollstore/atoll/internal/gateway/blockdev"
+)
+
+// stopWaitingSignal makes a helper whose volume is unreachable fail its requests.
+const stopWaitingSignal = syscall.SIGUSR1
+
+// serveAttachment runs the helper process, which serves the device until it gets a signal.
+func (a *App) serveAttachment(cmd *cobra.Command, volume string, o AttachOptions) error {
+	// A detach of a busy device must not end the helper, so the signals of the
+	// process are not used as a context here.
+	signals := make(chan os.Signal, 4)
+	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
+	defer signal.Stop(signals)
+	if err := requireDetached(volume); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(AttachDir(), 0o700); err != nil {
+		return fmt.Errorf("make %s: %w", AttachDir(), err)
+	}
+	blockdev.MarkIOFlusher()
+	a.RememberServers()
+	c, err := a.Dial()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), a.Timeout)
+	defer cancel()
+	v, err := a.openAttachment(ctx, c, volume, o)
+	if err != nil {
+		return err
+	}
+	defer onSignal(stopWaitingSignal, v.StopWaiting)()
+	var dev localDevice
+	disk := attach.Disk(v)
+	if o.replayJournal && v.ReadOnly() {
+		disk, err = a.withJournalReplayed(ctx, v, o)
+	}
+	if err == nil {
+		dev, err = makeDevice(ctx, disk, o)
+	}
+	if err != nil {
+		return errors.Join(err, v.Close())
+	}
+	at := Attachment{Volume: volume, Device: dev.path, Way: dev.way, PID: os.Getpid(), ID: v.ID(), ReadOnly: v.ReadOnly(), Exclusive: o.Exclusive}
+	defer os.Remove(AttachFile(volume))
+	if err := errors.Join(a.serveDevice(at, dev, v, signals), v.Close()); err != nil {
+		return err
+	}
+	return RemoveIfThere(attachLog(volume))
+}
+
+// serveDevice announces the device and returns when it is gone.
+func (a *App) serveDevice(at Attachment, dev localDevice, v *attach.Volume, signals <-chan os.Signal) error {
+	b, err := json.Marshal(at)
+	if err == nil {
+		err = writeAttachment(at)
+	}
+	if err != nil {
+		return errors.Join(err, dev.detach())
+	}
+	fmt.Fprintln(a.Out, string(b))
+	log := a.helperLog()
+	for {
+		select {
+		case <-dev.done:
+			return fmt.Errorf("%s of volume %s has stopped: %w", dev.path, at.Volume, dev.detach())
+		case <-v.Resized():
+			if err := dev.resize(v.Size()); err != nil {
+				log.Warn("device not resized", "err", err)
+			}
+		case <-signals:
+			err := dev.detach()
+			if !errors.Is(err, atoll.ErrBusy) {
+				return err
+			}
+			log.Warn("device not detached", "err", err)
+		}
+	}
+}
+
+func (a *App) helperLog() *slog.Logger { return slog.New(slog.NewTextHandler(a.Err, nil)) }
+
+// onSignal calls fn for each such signal until stop is called.
+func onSignal(sig os.Signal, fn func()) (stop func()) {
+	signals, done := make(chan os.Signal, 1), make(chan struct{})
+	signal.Notify(signals, sig)
+	go func() {
+		defer close(done)
+		for range signals {
+			fn()
+		}
+	}()
+	return func() {
+		signal.Stop(signals)
+		close(signals)
+		<-done
+	}
+}
+
+// openAttachment connects to NAME or NAME@VERSION. A version is kept by its number, because
+// its name may move to another.
+func (a *App) openAttachment(ctx context.Context, c *api.Client, volume string, o AttachOptions) (*attach.Volume, error) {
+	s, err := ParseSpec(volume)
+	if err != nil {
+		return nil, err
+	}
+	r, err := c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: s.Name, Open: true})
+	if err != nil {
+		return nil, a.DidYouMean(ctx, c, s.Name, err)
+	}
+	if o.mediumID != "" && r.Id != o.mediumID {
+		return nil, fmt.Errorf("volume %s was replaced by another of that name: %w", s.Name, atoll.ErrConflict)
+	}
+	host, err := os.Hostname()
+	if err != nil {
+		return nil, fmt.Errorf("find this machine's name: %w", err)
+	}
+	options := attach.Options{
+		API: c, Volume: r, ReadOnly: o.ReadOnly, Exclusive: o.Exclusive, Force: o.Force,
+		Host: cmp.Or(o.host, host), Slot: cmp.Or(o.slot, attachSlot()), Timeout: o.IOTimeout, Log: a.helperLog(),
+	}
+	if o.host != "" { // A CSI helper's credential is in regular files, which the plugin renews.
+		options.Redial = a.Dial
+	}
+	if s.Version != "" && s.Version != versionCur {
+		list, err := (&Image{C: c, Name: s.Name}).List(ctx)
+		if err != nil {
+			return nil, err
+		}
+		options.Version = findVersion(list, s.Version).GetNumber()
+		if options.Version == 0 {
+			return nil, fmt.Errorf("version %q of volume %q: %w", s.Version, s.Name, atoll.ErrNotExist)
+		}
+	}
+	return attach.Open(ctx, options)
+}
+
+// attachSlot identifies this machine's runtime directory across reboots.
+func attachSlot() string {
+	machine, _ := os.ReadFile("/etc/machine-id") // Without this file, the host name must suffice.
+	return fmt.Sprintf("%.8x", sha256.Sum256(append(machine, AttachDir()...)))
+}
+
+// localDevice is a block device of a volume.
+type localDevice struct {
+	path, way string
+	detach    func() error
+	resize    func(size int64) error
+	done      <-chan struct{} // done is closed if the device stops by itself; it is nil if that cannot happen.
+}
+
+// makeDevice makes a block device in the best way that works here.
+func makeDevice(ctx context.Context, d attach.Disk, o AttachOptions) (localDevice, error) {
+	head := make([]byte, min(headBytes, d.Size()))
+	if err := d.ReadAt(ctx, head, 0); err != nil {
+		return localDevice{}, err
+	}
+	sector := cmp.Or(o.sectorBytes, blockdev.SectorBytes(head, d.Size()))
+	kernelErr := fmt.Errorf("not selected: %w", atoll.ErrUnsupported)
+	if o.Driver != driverFUSE {
+		var dev localDevice
+		if dev, kernelErr = kernelDevice(ctx, d, sector, o.IOTimeout); kernelErr == nil || o.Driver == driverNBD {
+			return dev, kernelErr
+		}
+	}
+	dev, err := fuseDevice(d, sector)
+	if err != nil {
+		return localDevice{}, errors.Join(err, fmt.Errorf("the kernel's NBD driver: %w", kernelErr))
+	}
+	return dev, nil
+}
+
+// retryWhileBusy gives a device's last user, such as a lazy unmount, a moment to let go.
+func retryWhileBusy(detach func() error) error {
+	for limit := time.Now().Add(3 * time.Second); ; <-time.After(20 * time.Millisecond) {
+		if err := detach(); !errors.Is(err, atoll.ErrBusy) || time.Now().After(limit) {
+			return err
+		}
+	}
+}
+
+// kernelDevice serves the volume to the kernel's NBD driver.
+func kernelDevice(ctx context.Context, d attach.Disk, sector int, timeout time.Duration) (localDevice, error) {
+	export, err := attach.Serve(ctx, d)
+	if err != nil {
+		return localDevice{}, err
+	}
+	k, err := blockdev.AttachKernel(blockdev.KernelOptions{
+		Conns: []net.Conn{export.Conn}, Size: export.Size, Flags: export.Flags, SectorBytes: sector,
+		Timeout: 4*timeout + time.Minute, // a request may queue behind one that writes and flushes
+	})
+	if err != nil {
+		return localDevice{}, errors.Join(fmt.Errorf("use the kernel's NBD driver: %w", err), export.Conn.Close(), export.Close())
+	}
+	detach := func() error {
+		err := retryWhileBusy(k.Detach)
+		if errors.Is(err, atoll.ErrBusy) {
+			return err
+		}
+		return errors.Join(err, export.Close())
+	}
+	return localDevice{path: k.Path, way: "the kernel's NBD driver", detach: detach, resize: k.Resize, done: k.Done()}, nil
+}
+
+// fuseDevice serves the volume as a FUSE file and a loop device on it.
+func fuseDevice(d attach.Disk, sector int) (localDevice, error) {
+	dir, err := os.MkdirTemp(AttachDir(), "mnt-")
+	if err != nil {
+		return localDevice{}, fmt.Errorf("create mount point: %w", err)
+	}
+	dev, err := blockdev.Attach(d, dir, sector, d.ReadOnly())
+	if err != nil {
+		return localDevice{}, errors.Join(err, os.Remove(dir))
+	}
+	detach := func() error {
+		err := retryWhileBusy(dev.Detach)
+		if errors.Is(err, atoll.ErrBusy) {
+			return err
+		}
+		return errors.Join(err, os.Remove(dir))
+	}
+	return localDevice{path: dev.Path, way: "FUSE file and loop device", detach: detach, resize: dev.Resize}, nil
+}

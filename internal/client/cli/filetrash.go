@@ -1,0 +1,91 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/client/cli/client"
+)
+
+// fileTrash is the former name of fileDeleted.
+func (a *App) fileTrash() *cobra.Command {
+	cmd := a.fileDeleted()
+	cmd.Use = "trash NAME"
+	const hint = `removed file systems are in "atoll trash ls"`
+	cmd.Args = exactArgs(1, "a file system's name ("+hint+")")
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		err := run(cmd, args)
+		if errors.Is(err, atoll.ErrNotExist) && !cmd.Flags().Changed("put-back") {
+			return api.WithHint(err, hint)
+		}
+		return err
+	}
+	return superseded(cmd, "atoll fs deleted")
+}
+
+func (a *App) fileDeleted() *cobra.Command {
+	var days int
+	var back string
+	cmd := &cobra.Command{
+		Use:   "deleted NAME",
+		Short: "Set how long deleted files are kept, or recover them",
+		Long: `Show or set how many days a file system keeps files that were deleted or
+replaced. They stay in its .trash directory, in one subdirectory per hour (UTC),
+until they expire or are deleted there. --put-back moves all files of one hour
+back to their original paths.`,
+		Example: "  atoll fs deleted photos --days 7\n  atoll fs ls photos:/.trash\n  atoll fs deleted photos --put-back 2026-12-24-18",
+		Args:    exactArgs(1, "a file system's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, err := wantFile(args[0] + ":/")
+			if err != nil {
+				return err
+			}
+			if set := cmd.Flags().Changed("days"); set && back != "" || days < 0 {
+				return client.Usagef("want --days with 0 or more, or --put-back with an hour")
+			}
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				t := files.At(c.Do, s.name)
+				var now files.Trash
+				switch {
+				case back != "":
+					now, err = t.PutBack(ctx, back)
+				case cmd.Flags().Changed("days"):
+					now, err = t.SetTrash(ctx, days)
+				default:
+					now, err = t.Trash(ctx)
+				}
+				if err != nil {
+					return err
+				}
+				return a.printTrash(s.name, now, back != "")
+			})
+		},
+	}
+	cmd.Flags().IntVar(&days, "days", 0, "days to keep deleted files; 0 disables the trash")
+	cmd.Flags().StringVar(&back, "put-back", "", "recover the files of this hour, named as in .trash")
+	return cmd
+}
+
+func (a *App) printTrash(name string, t files.Trash, back bool) error {
+	switch {
+	case a.Output != "table":
+		return a.Plain(t)
+	case back:
+		fmt.Fprintf(a.Out, "%s put back\n", plural(t.Back, "file or directory", "files and directories"))
+		if t.Left > 0 {
+			a.Hint("%d remain in .trash: the original path exists or its directory is gone", t.Left)
+		}
+	case t.Days == 0:
+		fmt.Fprintf(a.Out, "%s keeps no removed files\n", name)
+	default:
+		fmt.Fprintf(a.Out, "%s keeps removed files for %s\n", name, count(t.Days, "day"))
+	}
+	return nil
+}

@@ -1,0 +1,234 @@
+package cli
+
+import (
+	"archive/zip"
+	"bytes"
+	"cmp"
+	"encoding/csv"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/atollstore/atoll/internal/base/textfile"
+)
+
+// This file reads access keys from the files of S3 servers and clients. No error quotes a file's text.
+
+// maxKeyFile bounds a file of keys, and each file in an archive.
+const maxKeyFile = 16 << 20
+
+// savedKey is an access key as a file has it.
+type savedKey struct{ id, secret, token, status, expiration string }
+
+// field returns the field that a name such as AWS_ACCESS_KEY_ID, secretKey or "Access key ID" stands for, or nil.
+// prefix is the beginning of the name, such as "aws".
+func (k *savedKey) field(name string) (field *string, prefix string) {
+	words := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+	name = strings.TrimPrefix(strings.Join(words, ""), "export")
+	for _, known := range []struct {
+		suffix string
+		field  *string
+	}{
+		{"secretaccesskey", &k.secret}, {"secretkey", &k.secret}, {"rootpassword", &k.secret},
+		{"accesskeyid", &k.id}, {"accesskey", &k.id}, {"rootuser", &k.id},
+		{"sessiontoken", &k.token}, {"status", &k.status}, {"expiration", &k.expiration},
+	} {
+		prefix, found := strings.CutSuffix(name, known.suffix)
+		if found {
+			return known.field, prefix
+		}
+	}
+	return nil, ""
+}
+
+// set fills the field of that name, if there is one and it is empty.
+func (k *savedKey) set(name, value string) {
+	field, _ := k.field(name)
+	if field != nil && *field == "" {
+		*field = value
+	}
+}
+
+// expires returns the zero time for a key that does not expire.
+func (k *savedKey) expires() (time.Time, error) {
+	if k.expiration == "" || k.expiration == "no-expiry" {
+		return time.Time{}, nil
+	}
+	for _, layout := range []string{time.RFC3339, "2006-01-02 15:04:05 -0700 MST"} {
+		at, err := time.Parse(layout, k.expiration)
+		if err == nil && at.Unix() <= 0 { // MinIO writes 1970 for "never".
+			return time.Time{}, nil
+		}
+		if err == nil {
+			return at, nil
+		}
+	}
+	return time.Time{}, errors.New("the key's expiration is not a time such as 2026-01-31T12:00:00Z")
+}
+
+func readKeyFile(r io.Reader) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(r, maxKeyFile+1))
+	if len(data) > maxKeyFile {
+		return nil, fmt.Errorf("it is larger than %d MiB", maxKeyFile>>20)
+	}
+	return data, err
+}
+
+// parseKeys returns the keys in MinIO's IAM export, in JSON, in CSV or in lines of settings. Some may be incomplete.
+func parseKeys(data []byte) ([]savedKey, error) {
+	if bytes.HasPrefix(data, []byte("PK\x03\x04")) {
+		return keysInArchive(data)
+	}
+	text, err := textfile.Decode(data)
+	if err != nil {
+		return nil, err
+	}
+	if strings.HasPrefix(strings.TrimLeft(text, "[ \t\n"), "{") {
+		return keysInJSON(text)
+	}
+	for _, separator := range ",;\t|" {
+		keys := keysInTable(text, separator)
+		if len(keys) > 0 {
+			return keys, nil
+		}
+	}
+	return keysInSettings(text), nil
+}
+
+func keysInArchive(data []byte) ([]savedKey, error) {
+	archive, err := zip.NewReader(bytes.NewReader(data), int64(len(data)))
+	if err != nil {
+		return nil, err
+	}
+	var text []byte
+	for _, name := range []string{"users.json", "svcaccts.json"} {
+		i := slices.IndexFunc(archive.File, func(f *zip.File) bool { return path.Base(f.Name) == name })
+		if i < 0 {
+			continue
+		}
+		r, err := archive.File[i].Open()
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		part, err := readKeyFile(r)
+		if err := errors.Join(err, r.Close()); err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		text = append(text, part...)
+	}
+	return keysInJSON(string(text))
+}
+
+func keysInJSON(text string) (keys []savedKey, _ error) {
+	for d := json.NewDecoder(strings.NewReader(text)); ; {
+		var value any
+		err := d.Decode(&value)
+		var syntax *json.SyntaxError
+		switch {
+		case err == io.EOF:
+			return keys, nil
+		case errors.As(err, &syntax):
+			return nil, fmt.Errorf("line %d is not valid JSON", 1+strings.Count(text[:min(int(syntax.Offset), len(text))], "\n"))
+		case err != nil:
+			return nil, errors.New("its JSON is incomplete or invalid")
+		}
+		keys = appendJSONKeys(keys, "", value)
+	}
+}
+
+// appendJSONKeys finds the objects with a secret. MinIO's users have a status, and their name for an ID.
+func appendJSONKeys(keys []savedKey, name string, value any) []savedKey {
+	switch value := value.(type) {
+	case []any:
+		for _, element := range value {
+			keys = appendJSONKeys(keys, "", element)
+		}
+	case map[string]any:
+		var k savedKey
+		for _, member := range slices.Sorted(maps.Keys(value)) {
+			text, _ := value[member].(string)
+			k.set(member, text)
+			keys = appendJSONKeys(keys, member, value[member])
+		}
+		if k.status != "" {
+			k.id = cmp.Or(k.id, name)
+		}
+		if k.secret != "" {
+			keys = append(keys, k)
+		}
+	}
+	return keys
+}
+
+// keysInTable returns the rows below the first one that names the columns of the ID and the secret.
+func keysInTable(text string, separator rune) (keys []savedKey) {
+	r := csv.NewReader(strings.NewReader(text))
+	r.Comma, r.Comment, r.FieldsPerRecord, r.LazyQuotes, r.TrimLeadingSpace = separator, '#', -1, true, separator != '\t'
+	var header []string
+	for {
+		row, err := r.Read()
+		if err != nil { // With these options, only the end of the text is an error.
+			return keys
+		}
+		var k, titles savedKey
+		for i, cell := range row {
+			titles.set(cell, cell)
+			if i < len(header) {
+				k.set(header[i], strings.TrimSpace(cell))
+			}
+		}
+		if header == nil && titles.id != "" && titles.secret != "" {
+			header = row
+		} else if k.secret != "" {
+			keys = append(keys, k)
+		}
+	}
+}
+
+// keysInSettings reads lines of NAME=VALUE or NAME: VALUE. The names of one key share a section and a prefix.
+func keysInSettings(text string) (keys []savedKey) {
+	byPrefix := map[string]int{}
+	var earlierIDs []string // Each key follows one with this ID in its section, if any.
+	for line := range strings.Lines(text) {
+		line = strings.TrimPrefix(strings.TrimSpace(line), "$env:")
+		if strings.HasPrefix(line, "[") {
+			clear(byPrefix)
+		}
+		end := strings.IndexAny(line, "=:")
+		if end < 0 || line[0] == '#' || line[0] == ';' {
+			continue
+		}
+		name := line[:end]
+		field, prefix := new(savedKey).field(name)
+		if field == nil {
+			continue
+		}
+		i, begun := byPrefix[prefix]
+		if begun {
+			field, _ = keys[i].field(name)
+		}
+		if !begun || *field != "" {
+			earlierIDs = append(earlierIDs, "")
+			if begun {
+				earlierIDs[len(keys)] = keys[i].id
+			}
+			i = len(keys)
+			keys = append(keys, savedKey{})
+			byPrefix[prefix] = i
+		}
+		keys[i].set(name, textfile.Value(line[end+1:]))
+	}
+	for i, k := range keys {
+		if k.id == "" && k.secret != "" { // It is a second secret for that ID.
+			keys[i].id = earlierIDs[i]
+		}
+	}
+	return keys
+}

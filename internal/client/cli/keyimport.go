@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/textfile"
+	"github.com/atollstore/atoll/internal/client/cli/client"
+)
+
+// importKey is "atoll s3 key create --from". It takes one key at a time, because no file says what a key may do here.
+func (a *App) importKey(cmd *cobra.Command, req *atollv1.CreateAccessKeyRequest, file string) error {
+	if req.User == "" { // The default would be an administrator.
+		return client.Usagef("--from needs the USER whose key it becomes")
+	}
+	in, name := a.In, "standard input"
+	if file != "-" {
+		f, err := os.Open(textfile.ExpandHome(file))
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		in, name = f, file
+	}
+	data, err := readKeyFile(in)
+	if err == nil {
+		err = fillFromKeyFile(req, data)
+	}
+	if err != nil {
+		return client.Usagef("%s: %v", name, err)
+	}
+	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+		r, err := c.S3.CreateAccessKey(ctx, req)
+		if err == nil && r.Key.Id != req.ImportId { // An older server has made a new key.
+			_, err = c.S3.RevokeAccessKey(ctx, &atollv1.RevokeAccessKeyRequest{Id: r.Key.Id})
+			err = api.WithHint(errors.Join(fmt.Errorf("import an access key: %w", atoll.ErrUnsupported), err), api.HintOlderServer)
+		}
+		if err != nil {
+			return err
+		}
+		return a.Show(r, func() {
+			fmt.Fprintf(a.Out, "access key %s of user %s imported, with %s access to %s\n", r.Key.Id, r.Key.User, keyAccess(r.Key), client.Printable(keyScope(r.Key)))
+		})
+	})
+}
+
+// fillFromKeyFile gives a request the ID, the secret and the remaining life of the key that it names, or of the only one.
+func fillFromKeyFile(req *atollv1.CreateAccessKeyRequest, data []byte) error {
+	keys, err := parseKeys(data)
+	if err != nil {
+		return err
+	}
+	k, err := chooseKey(keys, req.ImportId)
+	if err != nil {
+		return err
+	}
+	expires, err := k.expires()
+	switch {
+	case err != nil:
+		return err
+	case k.secret == "":
+		return errors.New("the key has no secret")
+	case strings.HasPrefix(k.secret, "${") || strings.HasPrefix(k.secret, "$("):
+		return errors.New("the key's secret is a variable or a command; put its value there")
+	case k.token != "":
+		return errors.New("the key has a session token, and temporary keys cannot be imported")
+	case slices.Contains([]string{"disabled", "off", "inactive"}, strings.ToLower(k.status)):
+		return errors.New("the key is disabled")
+	case expires.IsZero() || req.Life != nil:
+	case time.Until(expires) <= 0:
+		return errors.New("the key has expired; --expires renews it")
+	default:
+		req.Life = durationpb.New(time.Until(expires))
+	}
+	req.ImportId, req.ImportSecret = k.id, k.secret
+	return nil
+}
+
+func chooseKey(keys []savedKey, id string) (savedKey, error) {
+	var ids []string
+	var chosen []savedKey
+	for _, k := range keys {
+		if k.id == "" {
+			continue
+		}
+		ids = append(ids, client.Printable(k.id))
+		if id == "" || k.id == id {
+			chosen = append(chosen, k)
+		}
+	}
+	slices.Sort(ids)
+	ids, chosen = slices.Compact(ids), slices.Compact(chosen)
+	switch {
+	case len(ids) == 0:
+		return savedKey{}, errors.New("no access key found; want MinIO's IAM export, or JSON, CSV or settings with names such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	case len(chosen) == 0, id == "" && len(ids) > 1:
+		return savedKey{}, fmt.Errorf("choose one of its keys with --id: %s", strings.Join(ids, ", "))
+	case len(chosen) > 1:
+		return savedKey{}, errors.New("the key is there several times, with different values")
+	}
+	return chosen[0], nil
+}

@@ -1,0 +1,87 @@
+package auth
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"sync"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/base/pki"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// Service authenticates and authorizes users. It remembers which passwords were right, so that the cost of checking one
+// is paid once for each password and server. Only a keyed hash under a key of this process is kept. Hashing is bounded:
+// it takes 19 MiB each time.
+type Service struct {
+	// Keys opens volumes for whoever has their address.
+	Keys Keys
+
+	lifetimes lifetimes
+	users     func(context.Context) ([]catalog.User, error)
+
+	cat      *catalog.Catalog
+	identity *pki.Identity
+	key      [32]byte
+	hash     chan struct{} // This semaphore limits concurrent password hashing.
+	mu       struct {
+		sync.Mutex
+		verified map[string]login // The key is the user's name.
+	}
+}
+
+// login says that a password belongs to a stored hash.
+type login struct {
+	stored string
+	sum    [sha256.Size]byte
+}
+
+const (
+	MaxHashing = 2
+	maxLogins  = 10000
+)
+
+// New checks passwords against the users in cat, and certificates against the CAs of identity.
+func New(cat *catalog.Catalog, identity *pki.Identity) *Service {
+	l := &Service{cat: cat, identity: identity, hash: make(chan struct{}, MaxHashing)}
+	l.users, l.lifetimes.by = cat.Users, map[terms]lifetime{}
+	rand.Read(l.key[:])
+	l.mu.verified = map[string]login{}
+	return l
+}
+
+// Verify checks a password as u.Verify does, and caches a success.
+func (l *Service) Verify(ctx context.Context, u catalog.User, password string) error {
+	mac := hmac.New(sha256.New, l.key[:])
+	mac.Write([]byte(password))
+	now := login{stored: u.Hash}
+	mac.Sum(now.sum[:0])
+	known := func() bool {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return u.Hash != "" && l.mu.verified[u.Name] == now
+	}
+	if known() {
+		api.Authenticated(ctx)
+		return nil
+	}
+	err := l.Hashing(ctx, u.Name, func() error {
+		if known() { // Concurrent requests of one client need only one hash.
+			return nil
+		}
+		return u.Verify(password)
+	})
+	if err != nil {
+		return err
+	}
+	api.Authenticated(ctx)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.mu.verified) >= maxLogins {
+		clear(l.mu.verified)
+	}
+	l.mu.verified[u.Name] = now
+	return nil
+}

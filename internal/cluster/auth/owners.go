@@ -1,0 +1,39 @@
+package auth
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/base/atoll"
+)
+
+// Login implements api.Rights.
+func (l *Service) Login(ctx context.Context, name, password string) (api.Caller, error) {
+	wrong := fmt.Errorf("user %q or its password is wrong: %w", name, atoll.ErrDenied)
+	u, err := l.cat.User(ctx, name)
+	noPassword := err == nil && u.Hash == ""
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) || noPassword {
+		return api.Caller{}, wrong
+	}
+	if err == nil {
+		err = l.Verify(ctx, u, password)
+	}
+	if errors.Is(err, atoll.ErrDenied) {
+		err = wrong
+	}
+	if err != nil {
+		return api.Caller{}, err
+	}
+	return l.callerOf(u), nil
+}
+
+// Now implements api.Rights.
+func (l *Service) Now(ctx context.Context, name string) (api.Caller, string, error) {
+	u, err := l.cat.User(ctx, name)
+	if err != nil {
+		return api.Caller{}, "", err
+	}
+	return l.callerOf(u), u.Hash, nil
+}

@@ -1,0 +1,105 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/periodic"
+	"github.com/atollstore/atoll/internal/catalog/kv"
+)
+
+// A controller is replaced when a quorum no longer lists its etcd member: the member was
+// removed while it was away, or the catalog was restored elsewhere. Its server continues
+// without the role.
+
+const (
+	replacedMessage = "this server is no longer a controller: it was replaced, or the catalog was restored elsewhere"
+	replacedEvery   = 2 * time.Second
+)
+
+var errReplaced = errors.New("this controller was replaced")
+
+// replaced reports whether another controller has a quorum that does not list this one.
+func (s *Membership) replaced(ctx context.Context, timeout time.Duration) bool {
+	if !s.home.used || s.opts.Offline {
+		return false
+	}
+	q := s.home.findQuorum(ctx, s.cfg, timeout)
+	if q == nil {
+		return false
+	}
+	defer q.close()
+	return !q.listsUs
+}
+
+// startUnlessReplaced starts the etcd member, or returns errReplaced. It asks before the start
+// too, so that replaced controllers which return together do not form their old quorum.
+func (s *Membership) startUnlessReplaced(ctx context.Context) (*kv.EtcdServer, error) {
+	if s.replaced(ctx, replacedEvery) {
+		return nil, errReplaced
+	}
+	waiting, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stop := periodic.Tick(replacedEvery, func(ctx context.Context) {
+		if s.replaced(ctx, atoll.RequestTimeout) {
+			cancel(errReplaced)
+		}
+	})
+	etcd, err := s.startEtcd(waiting)
+	stop()
+	if !errors.Is(context.Cause(waiting), errReplaced) {
+		return etcd, err
+	}
+	if etcd != nil {
+		etcd.Retire()
+		_ = etcd.Close() // Its data are removed next.
+	}
+	return nil, errReplaced
+}
+
+// stepDown makes a running controller that was replaced a client of the controller at addr.
+func (s *Membership) stepDown(running context.Context, etcd *kv.EtcdServer, addr string) error {
+	ctx, cancel := context.WithTimeout(running, atoll.RequestTimeout)
+	defer cancel()
+	if err := s.beginChange(ctx); err != nil {
+		return err
+	}
+	defer s.endChange()
+	if s.office.member() != etcd {
+		return nil
+	}
+	proxies, client, err := s.dialTunnels([]string{addr})
+	if err != nil {
+		return err
+	}
+	// The record changes before Learn can see the new catalog, and the roles before a new
+	// session can be opened in it.
+	if err := s.home.noteLeft([]string{addr}); err != nil {
+		return errors.Join(err, closeTunnels(proxies, client))
+	}
+	s.log.Warn(replacedMessage, "controller", addr)
+	etcd.Retire()
+	s.members.SetEtcd("")
+	s.office.set(nil, proxies, client)
+	s.office.way.Use(client)
+	if err = s.session().SetRoles(ctx, s.Roles()); errors.Is(err, atoll.ErrFenced) {
+		err = nil
+	}
+	err = errors.Join(err, etcd.Close())
+	s.keepOldCatalog(running)
+	return errors.Join(err, s.home.dropControllerFiles())
+}
+
+// keepOldCatalog saves the catalog of a replaced controller, because it may be newer than the
+// backup that was restored elsewhere.
+func (s *Membership) keepOldCatalog(ctx context.Context) {
+	if _, err := s.home.backUpEtcd(ctx); err != nil && !errors.Is(err, atoll.ErrNotExist) {
+		kept := s.home.Path(fmt.Sprint(EtcdDir, ".replaced-", time.Now().Unix()))
+		err = errors.Join(err, os.Rename(s.home.Path(EtcdDir), kept))
+		s.log.Warn("former catalog not saved as a backup; keeping its directory", "path", kept, "err", err)
+	}
+}

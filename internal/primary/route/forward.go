@@ -1,0 +1,140 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/await"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// A call about one medium runs at its primary. Another server forwards the call to the primary's API, with
+// its member certificate as the credential, and relays the answer or error. A call is forwarded only once:
+// the receiver runs it or refuses it.
+
+// Owner returns the server to forward a medium's call to, as PlaceOf does. It returns nil if this server
+// should handle the call, or if the call was already forwarded.
+func (rt *Router) Owner(ctx context.Context, id atoll.MediumID) (*Remote, error) {
+	if api.Forwarded(ctx) {
+		return nil, nil
+	}
+	return rt.PlaceOf(ctx, id)
+}
+
+// OwnerOf returns a medium's primary if that is another server, and nil otherwise.
+func (rt *Router) OwnerOf(ctx context.Context, id atoll.MediumID) (*Remote, error) {
+	p, err := rt.volumes.PrimaryOf(ctx, id)
+	if p == nil {
+		return nil, err
+	}
+	c, err := rt.Client(*p)
+	return &Remote{Client: c, Process: *p, router: rt}, err
+}
+
+// WithPrimary runs call with the result of Owner. A server refuses a call that arrives during a handover
+// as busy, so WithPrimary repeats such a call if the primary has changed.
+func WithPrimary[R any](ctx context.Context, rt *Router, id atoll.MediumID, call func(*Remote) (*R, error)) (out *R, err error) {
+	primary, err := rt.Owner(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	err = await.Primary(ctx, false, func() (_ await.Outcome, err error) {
+		out, err = call(primary)
+		if !errors.Is(err, atoll.ErrBusy) {
+			return await.Done, err
+		}
+		next, lookupErr := rt.Owner(ctx, id)
+		moved := lookupErr == nil && !sameServer(primary, next)
+		primary = next
+		return await.NotSent.If(moved), err
+	})
+	return out, err
+}
+
+// sameServer compares two results of Owner.
+func sameServer(a, b *Remote) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Process.ID == b.Process.ID
+}
+
+// Forward sends a call to the medium's primary. done is false if this server must answer the call itself, as
+// when the primary turns out to be dead.
+func Forward[R, Q any](ctx context.Context, rt *Router, rec catalog.Medium, procedure string, q *Q) (r *R, done bool, err error) {
+	n, err := rt.Owner(ctx, rec.ID)
+	if err != nil {
+		return nil, true, err
+	}
+	return PassTo[R](ctx, rt, n, rec, procedure, q)
+}
+
+// PassTo is like Forward, but sends the call to the given server. That is nil for this one.
+func PassTo[R, Q any](ctx context.Context, rt *Router, n *Remote, rec catalog.Medium, procedure string, q *Q) (r *R, done bool, err error) {
+	if n == nil {
+		return nil, false, nil
+	}
+	release, err := rt.peers.Pace(ctx)
+	if err != nil {
+		return nil, true, err
+	}
+	resp, err := api.Invoke[R](api.Forwarding(ctx), n.Client, procedure, q)
+	release()
+	switch {
+	case err == nil:
+		return resp, true, nil
+	case api.Unsent(err) && rt.died(ctx, n.Process.ID):
+		return nil, false, nil
+	case errors.Is(err, atoll.ErrUnreachable) && api.Hint(err) == "":
+		err = api.WithHint(fmt.Errorf("server %s (%s), the primary of %q: %w", n.Process.Host, n.Process.API, rec.Name, err),
+			fmt.Sprintf("if it is dead, another server can take over its media after %s", atoll.LeaseTTL))
+	}
+	return nil, true, rt.volumes.ExplainBusy(ctx, rec, err)
+}
+
+// A call waits for an unreachable primary only until a dead one's lease would have ended. One that
+// outlasts this is alive, and the caller needs the error to try another server.
+const leaseEndTimeout, leaseEndPoll = atoll.LeaseTTL + time.Second, 10 * time.Millisecond
+
+// died waits for the lease of an unreachable process to end, and reports whether it has ended.
+func (rt *Router) died(ctx context.Context, id atoll.UUID) bool {
+	return await.PrimaryWithin(ctx, leaseEndTimeout, leaseEndPoll, false, func() (await.Outcome, error) {
+		if _, alive := rt.cat.State().Processes[id]; alive {
+			return await.NotSent, atoll.ErrUnreachable
+		}
+		return await.Done, nil
+	}) == nil
+}
+
+// Others calls do with a client for each other server that is alive, concurrently, and joins their errors.
+func (rt *Router) Others(ctx context.Context, do func(catalog.Process, *api.Client) error) error {
+	if api.Forwarded(ctx) {
+		return nil
+	}
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	var errs []error
+	for _, p := range rt.cat.State().Processes {
+		if p.ID == rt.session().ID() || p.API == "" {
+			continue
+		}
+		wg.Go(func() {
+			c, err := rt.Client(p)
+			if err == nil {
+				err = do(p, c)
+			}
+			if err != nil {
+				mu.Lock()
+				errs = append(errs, fmt.Errorf("server %s (%s): %w", p.Host, p.API, err))
+				mu.Unlock()
+			}
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}

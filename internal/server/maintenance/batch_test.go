@@ -1,0 +1,88 @@
+package maintenance
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/catalog/kv"
+	"github.com/atollstore/atoll/internal/cluster/settings"
+)
+
+// fakeVersions holds the versions of one medium.
+type fakeVersions struct {
+	made    []*atollv1.Version
+	deleted int
+	during  func() // This runs while a version is made.
+}
+
+func (f *fakeVersions) SnapshotAvailable(_ context.Context, _ []catalog.Medium, _ string, props map[string]string) ([]*atollv1.Version, []error) {
+	f.during()
+	f.made = append(f.made, &atollv1.Version{Number: uint64(len(f.made) + 1), Properties: props})
+	return f.made[len(f.made)-1:], []error{nil}
+}
+
+func (f *fakeVersions) ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error) {
+	return &atollv1.ListVersionsResponse{Versions: f.made}, nil
+}
+
+func (f *fakeVersions) DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error) {
+	f.deleted++
+	return nil, nil
+}
+
+// A schedule that is set while it makes a version gets no second one for the period, and its
+// former retention deletes nothing.
+func TestScheduleSetDuringRun(t *testing.T) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	for spec, wantDeleted := range map[string]int{"daily=1": 1, "daily=7": 0, "": 0} {
+		ctx, store := t.Context(), kv.NewMemory(kv.MemoryOptions{})
+		defer store.Close()
+		cat, err := catalog.Open(ctx, store.Client("a"), slog.New(slog.DiscardHandler))
+		check(err)
+		defer cat.Close()
+		_, err = cat.Init(ctx, catalog.Cluster{Level: catalog.Level})
+		check(err)
+		m, err := cat.CreateMedium(ctx, catalog.Medium{Name: "disk", Kind: catalog.KindVolume, Size: 1 << 20})
+		check(err)
+		check(cat.SetSchedule(ctx, m.ID, "daily=1"))
+
+		versions, now := &fakeVersions{during: func() {}}, time.Now().UTC()
+		w := &Worker{cat: cat, opts: Options{Versions: versions}}
+		check(w.RunSchedules(ctx, now.AddDate(0, 0, -1)))
+		versions.during = func() { check(cat.SetSchedule(ctx, m.ID, spec)) }
+		check(w.RunSchedules(ctx, now))
+		check(w.RunSchedules(ctx, now))
+		if len(versions.made) != 2 || versions.deleted != wantDeleted {
+			t.Errorf("set to %q: %d versions made in two days, %d deleted", spec, len(versions.made), versions.deleted)
+		}
+	}
+}
+
+// A second version in a period, as after a retry or a schedule that was ended and set again, takes no slot.
+func TestExtraVersionDisplacesNone(t *testing.T) {
+	for hours, want := range map[[4]int][]uint64{
+		{0, 24, 48, 72}: {2, 1},
+		{0, 24, 30, 31}: {3},
+		{0, 5, 24, 30}:  nil,
+		{0, 5, 24, 48}:  {2, 1},
+	} {
+		var versions []*atollv1.Version
+		for i, hour := range hours {
+			props := map[string]string{PropMadeBy: "daily", propDueAt: time.Date(2026, 1, 5, hour, 0, 0, 0, time.UTC).Format(time.RFC3339)}
+			versions = append(versions, &atollv1.Version{Number: uint64(i + 1), Properties: props})
+		}
+		if got := surplus([]settings.Rule{{Name: "daily", Keep: 2}}, versions); !slices.Equal(got, want) {
+			t.Errorf("hours %v: deletes %v, want %v", hours, got, want)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package maintenance
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/storage/segment"
+	"github.com/atollstore/atoll/internal/storage/stream"
+)
+
+// A deletion has removed the manifest's segment, and left one whose note names that manifest.
+func TestLeftoversDoNotBlockReconciliation(t *testing.T) {
+	withLossCluster(t, func(t *testing.T, c lossCluster) {
+		ctx, o := t.Context(), c.owner
+		id := o.Create("data", 32).ID
+		m := o.Open(id)
+		c.must(m.Replay(ctx, func(medium.Record) error { return nil }))
+		c.must(m.Checkpoint(ctx, m.Mark(ctx), nil))
+		c.must(m.Roll(ctx, catalog.Hot))
+		m.NoteRecord(ctx)
+		c.must(m.Close(ctx))
+		copies, err := o.Nodes.List(ctx, id)
+		c.must(err)
+		copies = slices.DeleteFunc(copies, func(c stream.Copy) bool { return c.Seg.Ordinal == 1 })
+		inv := &inventory{media: map[atoll.MediumID][]stream.Copy{id: copies}}
+		comparer := comparer{w: &Worker{log: slog.New(slog.DiscardHandler), cat: o.Catalog, nodes: o.Nodes}, began: time.Now()}
+		comparer.w.opts.RepairFrom = time.Minute
+
+		if _, err := comparer.find(ctx, inv); !errors.Is(err, medium.ErrNoManifest) {
+			t.Fatalf("while the medium is live: %v", err)
+		}
+		late := comparer
+		late.began = time.Now().Add(-time.Minute)
+		if found, err := late.find(ctx, inv); err != nil || len(found) != 1 || inv.damaged[id] == nil {
+			t.Fatalf("while it is live, after the wait for nodes: %v, %v", found, err)
+		}
+		c.must(medium.Delete(ctx, o.Options(), id))
+		if found, err := comparer.find(ctx, inv); err != nil || len(found) != 0 {
+			t.Fatalf("once it is deleted: %v, %v", found, err)
+		}
+		c.must(o.Catalog.RemoveMedium(ctx, id))
+		if _, err := comparer.find(ctx, inv); !errors.Is(err, medium.ErrNoManifest) {
+			t.Fatalf("while it is unknown, and further nodes may register: %v", err)
+		}
+		time.Sleep(time.Minute)
+		if found, err := comparer.find(ctx, inv); err != nil || len(found) != 0 {
+			t.Fatalf("after the wait for nodes: %v, %v", found, err)
+		}
+	})
+}
+
+func TestSecondRestoreWaitsForNodesAgain(t *testing.T) {
+	withLossCluster(t, func(t *testing.T, c lossCluster) {
+		w := &Worker{log: slog.New(slog.DiscardHandler), cat: c.owner.Catalog, nodes: c.owner.Nodes}
+		w.opts.RepairFrom = time.Minute
+		earlier := comparer{w: w, generation: w.cat.State().Generation - 1, began: time.Now().Add(-time.Hour)}
+		c.Kill(1) // The attempt fails.
+		earlier.run(t.Context())
+		if earlier.waitedForNodes() {
+			t.Error("the wait of an earlier restore counts")
+		}
+	})
+}
+
+// Older releases could crash before their first note.
+func TestAdoptWithoutRecord(t *testing.T) {
+	withLossCluster(t, func(t *testing.T, c lossCluster) {
+		ctx, o := t.Context(), c.owner
+		want := o.Create("data", 32)
+		m := o.Open(want.ID)
+		var e stream.Entry
+		e.Add(segment.Record{Kind: medium.FirstKind, Key: 7}, nil, nil)
+		c.must(m.Append(ctx, catalog.Bulk, &e)) // This lane has no notes.
+		c.must(m.Close(ctx))
+		_, err := Discard(ctx, o.Catalog, o.Nodes, want.ID)
+		if !errors.Is(err, atoll.ErrConflict) {
+			t.Fatalf("discard a known medium: %v", err)
+		}
+		c.must(medium.Delete(ctx, o.Options(), want.ID))
+		c.must(o.Catalog.RemoveMedium(ctx, want.ID))
+
+		_, err = Adopt(ctx, o.Catalog, o.Nodes, catalog.Medium{ID: want.ID})
+		if !errors.Is(err, ErrNoRecord) {
+			t.Fatalf("without a kind: %v", err)
+		}
+		want.Name = ""
+		rec, err := Adopt(ctx, o.Catalog, o.Nodes, want)
+		if err != nil || rec.Name != "found-"+want.ID.String() {
+			t.Fatalf("with a kind: %+v, %v", rec, err)
+		}
+		c.checkpoint(rec.ID)
+	})
+}

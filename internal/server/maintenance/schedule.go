@@ -1,0 +1,179 @@
+package maintenance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+)
+
+// PropMadeBy is the version property that names the schedule rules for which the version was made.
+const PropMadeBy = "schedule"
+
+// propDueAt is the version property with the leader's time when the version was due, in RFC 3339.
+const propDueAt = "schedule-time"
+
+// due lists the rules whose last version dates from an earlier period.
+func due(rules []settings.Rule, last map[string]time.Time, now time.Time) []settings.Rule {
+	return slices.DeleteFunc(slices.Clone(rules), func(r settings.Rule) bool {
+		return !last[r.Name].Before(r.Period(now))
+	})
+}
+
+// surplus lists the numbers of the versions that no rule keeps any more. The input may be in any order.
+// A rule gets a second version in a period after a retry, or if its schedule is ended and set again. That takes
+// no slot: the period's first and last versions both stay.
+func surplus(rules []settings.Rule, versions []*atollv1.Version) []uint64 {
+	versions = slices.Clone(versions)
+	slices.SortFunc(versions, func(a, b *atollv1.Version) int { return cmp.Compare(b.Number, a.Number) })
+	kept := map[uint64]bool{}
+	for _, r := range rules {
+		periods := byPeriod(r, versions)
+		for _, period := range periods[:min(len(periods), r.Keep)] {
+			kept[period[0]], kept[period[len(period)-1]] = true, true
+		}
+	}
+	var out []uint64
+	for _, v := range versions {
+		if v.Properties[PropMadeBy] != "" && !kept[v.Number] && !v.Protected {
+			out = append(out, v.Number)
+		}
+	}
+	return out
+}
+
+// byPeriod groups the numbers of a rule's successive versions by their periods. A version of an older release
+// has no time, and counts as a period.
+func byPeriod(r settings.Rule, versions []*atollv1.Version) (periods [][]uint64) {
+	var previous time.Time
+	for _, v := range versions {
+		if !slices.Contains(strings.Split(v.Properties[PropMadeBy], ","), r.Name) {
+			continue
+		}
+		var period time.Time
+		dueAt, err := time.Parse(time.RFC3339, v.Properties[propDueAt])
+		if err == nil {
+			period = r.Period(dueAt)
+		}
+		if period.IsZero() || !period.Equal(previous) {
+			periods = append(periods, nil)
+		}
+		periods[len(periods)-1], previous = append(periods[len(periods)-1], v.Number), period
+	}
+	return periods
+}
+
+// RunSchedules makes and removes the versions that schedules want at a time. It begins no batch after passLimit.
+func (w *Worker) RunSchedules(ctx context.Context, now time.Time) error {
+	pass, cancel := context.WithTimeout(ctx, passLimit)
+	defer cancel()
+	all, err := w.cat.Schedules(pass)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	var batches []*batch
+	for _, s := range all {
+		d, err := w.checkSchedule(pass, s, now)
+		if pass.Err() != nil {
+			return pass.Err()
+		}
+		errs = append(errs, scheduleError(s, err))
+		if d != nil {
+			batches = addToBatch(batches, *d)
+		}
+	}
+	for _, b := range batches {
+		if pass.Err() != nil {
+			break
+		}
+		errs = append(errs, w.runBatch(ctx, b, now))
+	}
+	return errors.Join(errs...)
+}
+
+func scheduleError(s catalog.Schedule, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("schedule of medium %v: %w", s.Medium, err)
+}
+
+// rewindEvery is how often schedules are checked for timestamps in the future.
+const rewindEvery = 10 * time.Minute
+
+// RewindSchedules resets future timestamps that a fast clock has recorded. Otherwise no version would be
+// created until that time.
+func (w *Worker) RewindSchedules(ctx context.Context, now time.Time) error {
+	all, err := w.cat.Schedules(ctx)
+	for _, s := range all {
+		back := map[string]time.Time{}
+		for name, last := range s.Last {
+			if last.Sub(now) > rewindEvery {
+				back[name] = now
+			}
+		}
+		if len(back) > 0 || s.NotBefore.Sub(now) > rewindEvery {
+			_, failed := w.cat.NoteSchedule(ctx, s, back, time.Time{})
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
+// checkSchedule returns nil unless a schedule wants a version now. It removes the schedule of a deleted medium.
+func (w *Worker) checkSchedule(ctx context.Context, s catalog.Schedule, now time.Time) (*dueSchedule, error) {
+	rules, err := settings.ParseSchedule(s.Spec)
+	if err != nil {
+		return nil, err
+	}
+	want := due(rules, s.Last, now)
+	if len(want) == 0 || now.Before(s.NotBefore) {
+		return nil, nil
+	}
+	m, err := w.cat.Medium(ctx, s.Medium)
+	deleted := err == nil && m.State != catalog.MediumLive && m.State != catalog.MediumTrashed
+	if errors.Is(err, atoll.ErrNotExist) || deleted {
+		return nil, w.cat.SetSchedule(ctx, s.Medium, "")
+	}
+	if err != nil || m.State == catalog.MediumTrashed || mediaset.Receiving(m) {
+		return nil, err
+	}
+	d := &dueSchedule{Schedule: s, medium: m, rules: rules, done: map[string]time.Time{}, remotes: w.storesFollowing(m.ID)}
+	for _, r := range want {
+		d.done[r.Name] = now
+	}
+	return d, nil
+}
+
+// retrySchedule is the delay before a failed scheduled version is retried.
+const retrySchedule = time.Minute
+
+// thin deletes the versions that a schedule does not keep any more.
+func (w *Worker) thin(ctx context.Context, m catalog.Medium, rules []settings.Rule) error {
+	list, err := w.opts.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: m.Name})
+	if err != nil {
+		return err
+	}
+	needed := w.cat.State().VersionsForRemotes(m.ID)
+	for _, n := range surplus(rules, list.Versions) {
+		if needed[n] {
+			continue
+		}
+		_, err := w.opts.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: m.Name + "@" + strconv.FormatUint(n, 10)})
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,184 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/auth"
+)
+
+// CreateAccessKey implements api.S3.
+func (b *Backend) CreateAccessKey(ctx context.Context, r *atollv1.CreateAccessKeyRequest) (*atollv1.CreateAccessKeyResponse, error) {
+	if err := checkKeyLimits(r); err != nil {
+		return nil, err
+	}
+	u, err := b.cat.User(ctx, cmp.Or(r.User, api.CallerOf(ctx).Name, catalog.Root))
+	if errors.Is(err, atoll.ErrNotExist) {
+		err = api.WithHint(err, fmt.Sprintf("%q creates the user", "atoll user add "+r.User))
+	}
+	if err != nil {
+		return nil, err
+	}
+	owner, err := b.bucketOwnerFor(ctx, u, r.Bucket, r.ReadOnly)
+	if err != nil {
+		return nil, err
+	}
+	k := catalog.AccessKey{User: u.Name, UserCreated: u.Created, ReadOnly: r.ReadOnly, Bucket: r.Bucket, BucketOwner: owner, Prefix: r.Prefix}
+	if r.Life != nil {
+		k.Expires = time.Now().Add(r.Life.AsDuration()).UTC()
+	}
+	var secret string
+	if importsKey(r) {
+		k.ID = r.ImportId
+		k, err = b.cat.AddForeignKey(ctx, k, r.ImportSecret, b.opts.Keys)
+	} else {
+		k, secret, err = b.cat.CreateAccessKey(ctx, k, b.opts.Keys)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &atollv1.CreateAccessKeyResponse{Key: accessKeyMessage(k), Secret: secret}, nil
+}
+
+// bucketOwnerFor returns the owner of the bucket that a new key of u is limited to, if any. A bucket
+// that does not exist yet will have to be u's.
+func (b *Backend) bucketOwnerFor(ctx context.Context, u catalog.User, bucket string, readOnly bool) (string, error) {
+	if u.Viewer {
+		return "", auth.RefuseViewer(u.Name)
+	}
+	if bucket == "" {
+		return "", nil
+	}
+	name, _, _ := strings.Cut(bucket, api.BucketVersionSeparator)
+	m, err := b.cat.MediumByName(ctx, name)
+	if errors.Is(err, atoll.ErrNotExist) {
+		return u.Name, nil
+	}
+	if err != nil {
+		return "", err
+	}
+	who, object := auth.PrincipalOf(u), auth.MediumObject(m)
+	if !who.Can(auth.Read, object) {
+		err := fmt.Errorf("a key of user %q cannot reach %q, which belongs to another user: %w", u.Name, name, atoll.ErrDenied)
+		return "", api.WithHint(err, "create the key for the bucket's owner, or give the user access with \"atoll grant\"")
+	}
+	if !readOnly && !who.Can(auth.Write, object) {
+		return "", api.WithHint(fmt.Errorf("a key of user %q cannot write to %q: %w", u.Name, name, auth.ErrReadGrant), "add --read-only")
+	}
+	return cmp.Or(m.Owner, catalog.Root), nil
+}
+
+// importsKey reports whether a request brings its own key. Only administrators may, since a user could take another's ID.
+func importsKey(r *atollv1.CreateAccessKeyRequest) bool {
+	return r.ImportId != "" || r.ImportSecret != ""
+}
+
+func checkKeyLimits(r *atollv1.CreateAccessKeyRequest) error {
+	switch {
+	case r.Life != nil && r.Life.AsDuration() <= 0:
+		return fmt.Errorf("an access key that expires after %v: want a time above 0: %w", r.Life.AsDuration(), atoll.ErrInvalid)
+	case r.Prefix != "" && r.Bucket == "":
+		return api.WithHint(fmt.Errorf("an access key with a prefix needs a bucket: %w", atoll.ErrInvalid), "add --bucket")
+	case len(r.Prefix) > catalog.MaxKeyPrefix || strings.HasPrefix(r.Prefix, "/"):
+		return fmt.Errorf("prefix %.40q: want at most %d bytes, and no slash at the start: %w", r.Prefix, catalog.MaxKeyPrefix, atoll.ErrInvalid)
+	case strings.Contains(r.Bucket, "/"):
+		return api.WithHint(fmt.Errorf("bucket %q: a bucket's name has no slash: %w", r.Bucket, atoll.ErrInvalid), "--prefix takes the rest")
+	case r.Bucket != "":
+		return catalog.ValidateName(r.Bucket)
+	}
+	return nil
+}
+
+func accessKeyMessage(k catalog.AccessKey) *atollv1.AccessKey {
+	m := &atollv1.AccessKey{Id: k.ID, User: k.User, ReadOnly: k.ReadOnly, Bucket: k.Bucket, Prefix: k.Prefix, Created: timestamppb.New(k.Created)}
+	if !k.Expires.IsZero() {
+		m.Expires = timestamppb.New(k.Expires)
+	}
+	return m
+}
+
+// ListAccessKeys implements api.S3.
+func (b *Backend) ListAccessKeys(ctx context.Context, _ *atollv1.ListAccessKeysRequest) (*atollv1.ListAccessKeysResponse, error) {
+	keys, err := b.cat.AccessKeys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out := &atollv1.ListAccessKeysResponse{}
+	for _, k := range keys {
+		if !k.Standby {
+			out.Keys = append(out.Keys, accessKeyMessage(k))
+		}
+	}
+	return out, nil
+}
+
+// RevokeAccessKey implements api.S3.
+func (b *Backend) RevokeAccessKey(ctx context.Context, r *atollv1.RevokeAccessKeyRequest) (*atollv1.AccessKey, error) {
+	k, err := b.cat.AccessKey(ctx, r.Id)
+	if errors.Is(err, atoll.ErrNotExist) {
+		err = api.WithHint(err, `"atoll s3 key ls" lists those that exist`)
+	}
+	if err == nil {
+		err = b.cat.RemoveAccessKey(ctx, k.ID)
+	}
+	if err == nil {
+		err = retry.Sleep(ctx, atoll.S3RevokeWait)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return accessKeyMessage(k), nil
+}
+
+// revokeAccessKeysOf revokes the keys of a user who is about to be removed, and those for that user's buckets.
+func (b *Backend) revokeAccessKeysOf(ctx context.Context, user string) error {
+	if user == catalog.Root { // The removal is refused.
+		return nil
+	}
+	keys, err := b.cat.AccessKeys(ctx)
+	wait := time.Duration(0)
+	for i := 0; i < len(keys) && err == nil; i++ {
+		if keys[i].User == user || keys[i].BucketOwner == user {
+			wait, err = atoll.S3RevokeWait, b.cat.RemoveAccessKey(ctx, keys[i].ID)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return retry.Sleep(ctx, wait)
+}
+
+// checkBucketLevel refuses a request that would make a bucket while an older server could open it.
+func (b *Backend) checkBucketLevel(request any) error {
+	if q, ok := request.(interface{ GetProperties() map[string]string }); ok && q.GetProperties()[api.BucketProperty] != "" {
+		return b.cat.State().RequireLevel(catalog.LevelS3, "a bucket", atoll.ErrUnsupported)
+	}
+	return nil
+}
+
+func (r rights) createAccessKey(_ context.Context, q *atollv1.CreateAccessKeyRequest) error {
+	q.User = cmp.Or(q.User, r.user)
+	if q.User != r.user || importsKey(q) {
+		return onlyAdmins()
+	}
+	return nil
+}
+
+func (r rights) revokeAccessKey(ctx context.Context, q *atollv1.RevokeAccessKeyRequest) error {
+	k, err := r.b.cat.AccessKey(ctx, q.Id)
+	if err != nil {
+		return unlessMissing(err)
+	}
+	return r.mine("access key", k.ID, k.User)
+}

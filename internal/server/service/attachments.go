@@ -1,0 +1,104 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/primary/export"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+)
+
+// maxAttachmentText bounds an attachment's host and slot.
+const maxAttachmentText = 128
+
+// AttachVolume implements api.Backend.
+func (b *Backend) AttachVolume(ctx context.Context, r *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error) {
+	return atPrimary(ctx, b, r, b.attachVolumeHere)
+}
+
+// FenceVolume implements api.Backend.
+func (b *Backend) FenceVolume(ctx context.Context, r *atollv1.FenceVolumeRequest) (*atollv1.FenceVolumeResponse, error) {
+	return atPrimary(ctx, b, r, b.fenceVolumeHere)
+}
+
+func (b *Backend) attachVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error) {
+	id, err := parseAttachmentID(r.Id)
+	if err != nil {
+		return nil, err
+	}
+	if r.Host == "" || max(len(r.Host), len(r.Slot)) > maxAttachmentText || strings.ContainsFunc(r.Host+r.Slot, unicode.IsControl) {
+		return nil, fmt.Errorf("attach volume %q: want a host, and host and slot of at most %d printable bytes: %w", rec.Name, maxAttachmentText, atoll.ErrInvalid)
+	}
+	a := export.Attachment{ID: id, Host: r.Host, Slot: r.Slot, Exclusive: r.Exclusive, Created: time.Now().UTC()}
+	var fenced []export.Attachment
+	err = b.use(ctx, rec, func(o *mediaset.Handle) (err error) {
+		fenced, err = export.Of(o).Attach(ctx, a, r.Force)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &atollv1.AttachVolumeResponse{Fenced: b.noteFenced(ctx, rec, fenced)}, nil
+}
+
+func (b *Backend) fenceVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.FenceVolumeRequest) (_ *atollv1.FenceVolumeResponse, err error) {
+	var id atoll.UUID
+	if r.Id != "" {
+		if id, err = parseAttachmentID(r.Id); err != nil {
+			return nil, err
+		}
+	}
+	var fenced []export.Attachment
+	err = b.use(ctx, rec, func(o *mediaset.Handle) (err error) {
+		fenced, err = export.Of(o).Fence(ctx, id)
+		return err
+	})
+	if mediaset.Unopenable(err) {
+		fenced, err = b.fenceUnopenable(ctx, rec, id)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &atollv1.FenceVolumeResponse{Fenced: b.noteFenced(ctx, rec, fenced)}, nil
+}
+
+// checkExclusive refuses to make a volume exclusive while an older server would ignore that.
+func (b *Backend) checkExclusive(exclusive bool) error {
+	if !exclusive {
+		return nil
+	}
+	return b.cat.State().RequireLevel(catalog.LevelExclusive, "an exclusive volume", atoll.ErrUnsupported)
+}
+
+func parseAttachmentID(text string) (id atoll.UUID, err error) {
+	if id.UnmarshalText([]byte(text)) != nil || id.IsZero() {
+		return id, fmt.Errorf("attachment id %.40q: want 32 hexadecimal digits, not all zero: %w", text, atoll.ErrInvalid)
+	}
+	return id, nil
+}
+
+// noteFenced records an event for each attachment and returns their messages.
+func (b *Backend) noteFenced(ctx context.Context, rec catalog.Medium, fenced []export.Attachment) []*atollv1.Attachment {
+	for _, a := range fenced {
+		b.note(ctx, catalog.Event{Kind: "medium", Text: "attachment on " + a.Host + " fenced", Object: rec.Name, MediumKind: rec.Kind})
+	}
+	return attachmentMessages(fenced, nil)
+}
+
+// attachmentMessages describes attachments. o is their volume if it is open here, else nil.
+func attachmentMessages(list []export.Attachment, o *mediaset.Handle) (out []*atollv1.Attachment) {
+	for _, a := range list {
+		out = append(out, &atollv1.Attachment{
+			Id: a.ID.String(), Host: a.Host, Exclusive: a.Exclusive, Created: timestamppb.New(a.Created), Connected: o != nil && export.Of(o).Connected(a.ID),
+		})
+	}
+	return out
+}

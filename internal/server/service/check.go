@@ -1,0 +1,142 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/qos"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/storage/controller"
+)
+
+func (b *Backend) findToCheck(ctx context.Context, name string, r *atollv1.CheckVolumeRequest) (catalog.Medium, error) {
+	if r.Id == "" {
+		return naming.Find(ctx, b.cat, name)
+	}
+	id, err := atoll.ParseMediumID(r.Id)
+	if err != nil {
+		return catalog.Medium{}, err
+	}
+	return b.gone(ctx, id)
+}
+
+// checkVolumeHere is CheckVolume at the primary. With readAll every copy of every segment
+// is read on its node and mended first; what could not be is in the answer, as
+// is all that does not fit. An error means that the check could not be made.
+func (b *Backend) checkVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.CheckVolumeRequest) (out *atollv1.CheckVolumeResponse, err error) {
+	if r.Id != "" {
+		return b.checkGone(ctx, rec, r)
+	}
+	return b.Check(ctx, rec, r.ReadAll)
+}
+
+// checkGone checks a medium without a name. A check of one that is restored or
+// purged meanwhile ends with ErrNotExist.
+func (b *Backend) checkGone(ctx context.Context, rec catalog.Medium, r *atollv1.CheckVolumeRequest) (out *atollv1.CheckVolumeResponse, err error) {
+	id, state := rec.ID, rec.State
+	verr := b.volumes.Borrow(ctx, rec, api.Unbounded, func(ctx context.Context, o *mediaset.Handle) error {
+		out, err = b.checkOpen(ctx, o, r.ReadAll)
+		return err
+	})
+	if now, err := b.gone(ctx, id); err != nil || now.State != state {
+		return nil, errors.Join(err, fmt.Errorf("medium %v was restored or purged while it was checked: %w", id, atoll.ErrNotExist))
+	}
+	return out, verr
+}
+
+// gone returns a medium that was removed: in the trash, or needed by clones.
+func (b *Backend) gone(ctx context.Context, id atoll.MediumID) (catalog.Medium, error) {
+	m, err := b.cat.Medium(ctx, id)
+	if err == nil && m.State != catalog.MediumTrashed && m.State != catalog.MediumDetached {
+		err = fmt.Errorf("medium %v is %s: %w", id, m.State, atoll.ErrNotExist)
+	}
+	return m, err
+}
+
+// Check does what CheckVolume wants of a medium that is this server's.
+func (b *Backend) Check(ctx context.Context, rec catalog.Medium, readAll bool) (*atollv1.CheckVolumeResponse, error) {
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	defer o.Release()
+	return b.checkOpen(ctx, o, readAll)
+}
+
+func (b *Backend) checkOpen(ctx context.Context, o *mediaset.Handle, readAll bool) (*atollv1.CheckVolumeResponse, error) {
+	out := &atollv1.CheckVolumeResponse{}
+	before := o.Volume().Stats().BlocksRead
+	var found []error
+	if readAll {
+		sum, bad := o.Medium().Mend(qos.WithPacer(ctx, b.opts.Background))
+		out.CheckedBytes, out.DamagedBytes, out.RepairedBytes = sum.Checked*atoll.BlockSize, sum.Damaged*atoll.BlockSize, sum.Repaired*atoll.BlockSize
+		found = append(bad, o.Volume().Verify(ctx))
+	} else {
+		found = append(found, o.Volume().Check(ctx))
+	}
+	found = append(found, o.Medium().Check(ctx), o.Slot().Check(ctx))
+	for _, err := range found {
+		for _, err := range split(err) {
+			if err := finding(out, err); err != nil {
+				return nil, err
+			}
+		}
+	}
+	st := o.Volume().Stats()
+	out.Blocks, out.BytesRead = st.MappedBlocks, (st.BlocksRead-before)*atoll.BlockSize
+	if err := b.monitor.RecordCheck(ctx, o.Medium().Info(), readAll, out); err != nil {
+		b.log.Warn("result of a check not recorded; status does not show it", "medium", o.ID(), "err", err)
+	}
+	if loss, lost := controller.LossOf(b.cat.State(), o.ID()); lost && len(out.Unchecked) > 0 { // No later check can read more.
+		out.Problems = append(out.Problems, loss.Text)
+	}
+	return out, nil
+}
+
+// maxFindings bounds the lists of an answer.
+const maxFindings = 100
+
+// finding sorts an error of a check into the answer, or returns it if it means
+// that the check itself failed.
+func finding(out *atollv1.CheckVolumeResponse, err error) error {
+	add := func(list []string) []string {
+		if len(list) < maxFindings && !slices.Contains(list, err.Error()) {
+			list = append(list, err.Error())
+		}
+		return list
+	}
+	switch {
+	case errors.Is(err, atoll.ErrFenced), errors.Is(err, atoll.ErrClosed):
+		return err
+	case errors.Is(err, atoll.ErrCorrupt):
+		out.Problems = add(out.Problems)
+	default: // a node that is down, paused or elsewhere
+		out.Unchecked = add(out.Unchecked)
+	}
+	return nil
+}
+
+// split takes apart what errors.Join put together, below any prefix.
+func split(err error) []error {
+	if err == nil {
+		return nil
+	}
+	for e := err; e != nil && strings.Contains(e.Error(), "\n"); e = errors.Unwrap(e) {
+		if list, ok := e.(interface{ Unwrap() []error }); ok {
+			var out []error
+			for _, e := range list.Unwrap() {
+				out = append(out, split(e)...)
+			}
+			return out
+		}
+	}
+	return []error{err}
+}

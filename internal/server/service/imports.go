@@ -1,0 +1,97 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/primary/ingest"
+	"github.com/atollstore/atoll/internal/primary/naming"
+)
+
+func (b *Backend) findToImport(ctx context.Context, name string, r *atollv1.BeginImportRequest) (catalog.Medium, error) {
+	if r.To != "" {
+		if err := catalog.ValidateVersionName(r.To); err != nil {
+			return catalog.Medium{}, err
+		}
+	}
+	if r.SizeBytes != 0 {
+		if err := volume.CheckSize(r.SizeBytes); err != nil {
+			return catalog.Medium{}, err
+		}
+	}
+	return naming.FindVolume(ctx, b.cat, name)
+}
+
+// beginImportHere is BeginImport at the primary.
+func (b *Backend) beginImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.BeginImportRequest) (*atollv1.BeginImportResponse, error) {
+	if !b.opts.Gateway {
+		return nil, api.WithHint(fmt.Errorf("this server has no NBD gateway, which an import needs: %w", atoll.ErrUnsupported),
+			fmt.Sprintf("use a server with the gateway role; if you do, first run %q", "atoll move "+rec.Name+" --to SERVER"))
+	}
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	s, err := ingest.BeginImport(ctx, o, r)
+	o.Release()
+	if err != nil {
+		return nil, err
+	}
+	name := naming.StagingExport(rec.Name, s.ID())
+	b.log.Info("import started", "medium", rec.ID, "name", rec.Name, "import", s.ID())
+	return &atollv1.BeginImportResponse{ImportId: s.ID(), Export: name, Urls: b.opts.URLs(rec, name, true)}, nil
+}
+
+func (b *Backend) findToCommit(ctx context.Context, name string, r *atollv1.CommitImportRequest) (catalog.Medium, error) {
+	if r.To != "" {
+		if err := catalog.ValidateVersionName(r.To); err != nil {
+			return catalog.Medium{}, err
+		}
+	}
+	return naming.FindVolume(ctx, b.cat, name)
+}
+
+// commitImportHere is CommitImport at the primary.
+func (b *Backend) commitImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.CommitImportRequest) (*atollv1.Version, error) {
+	s, err := ingest.FindImport(b.volumes, rec.ID, r.ImportId, true)
+	if err != nil {
+		return nil, err
+	}
+	defer b.opts.Stats.Timed(rec.Kind, "import")()
+	v, err := ingest.Seal(ctx, s, r)
+	if err != nil {
+		return nil, errors.Join(err, s.Abort())
+	}
+	out := &atollv1.Version{Medium: rec.Name, MediumId: rec.ID.String()}
+	if v.Number != 0 {
+		out = versionMessage(rec, s.Handle().State(), v, nil)
+	}
+	if err := s.Commit(ctx, nil); err != nil {
+		return nil, fmt.Errorf("it is not known whether the import was committed: %w", err)
+	}
+	b.log.Info("import committed", "medium", rec.ID, "name", rec.Name, "import", s.ID())
+	return out, nil
+}
+
+// abortImportHere is AbortImport at the primary.
+func (b *Backend) abortImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.AbortImportRequest) (*atollv1.AbortImportResponse, error) {
+	s, err := ingest.FindImport(b.volumes, rec.ID, r.ImportId, true)
+	if err != nil {
+		return nil, err
+	}
+	err = s.Abort()
+	b.log.Info("import rolled back", "medium", rec.ID, "name", rec.Name, "import", s.ID(), "err", err)
+	return &atollv1.AbortImportResponse{}, err
+}
+
+// keepImportHere is KeepImport at the primary.
+func (b *Backend) keepImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.KeepImportRequest) (*atollv1.KeepImportResponse, error) {
+	_, err := ingest.FindImport(b.volumes, rec.ID, r.ImportId, false)
+	return &atollv1.KeepImportResponse{}, err
+}

@@ -1,0 +1,126 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/primary/naming"
+)
+
+// redundancy returns the policy that text specifies, or else one with that many replicas. 0 and ""
+// select the default.
+func (b *Backend) redundancy(text string, replicas int) (catalog.Policy, error) {
+	if text != "" && replicas != 0 {
+		return catalog.Policy{}, fmt.Errorf("%d replicas and redundancy %q: want only one of them: %w", replicas, text, atoll.ErrInvalid)
+	}
+	p := catalog.Policy{Replicas: replicas}
+	if text != "" {
+		var err error
+		if p, err = catalog.ParseRedundancy(text); err != nil {
+			return p, err
+		}
+	}
+	origin := catalog.OriginChosen
+	if p.Replicas == 0 {
+		p.Replicas = b.defaultReplicas()
+		if b.opts.Replicas == 0 {
+			origin = catalog.OriginFewNodes
+		}
+	}
+	if !p.IsCoded() {
+		if p.Replicas < catalog.DefaultReplicas {
+			p.Origin = origin
+		}
+		return p, b.checkReplicas(p.Replicas)
+	}
+	if have := b.ActiveNodes(); p.Data+p.Parity > have {
+		return p, api.WithHint(fmt.Errorf("ec=%v needs %d nodes, there are %d: %w", p.Code(), p.Data+p.Parity, have, atoll.ErrInvalid),
+			"use fewer shards or add nodes")
+	}
+	return p, nil
+}
+
+// ActiveNodes returns how many nodes may be given data.
+func (b *Backend) ActiveNodes() (n int) {
+	for _, node := range b.cat.State().Nodes {
+		if node.State == catalog.NodeActive {
+			n++
+		}
+	}
+	return n
+}
+
+func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1.SetRedundancyRequest) (catalog.Medium, error) {
+	var err error
+	switch {
+	case r.Redundancy != "":
+		_, err = b.redundancy(r.Redundancy, 0)
+	case !changesClasses(r) && r.MinReplicas == nil && r.Cache == nil && r.Exclusive == nil:
+		err = fmt.Errorf("no redundancy: want replicas=N or ec=K+M: %w", atoll.ErrInvalid)
+	}
+	if err == nil && changesClasses(r) { // An older primary would ignore them.
+		err = b.requireClasses()
+	}
+	if err = cmp.Or(err, b.checkMinReplicas(int(r.GetMinReplicas())), b.checkExclusive(r.GetExclusive())); err != nil {
+		return catalog.Medium{}, err
+	}
+	return naming.Find(ctx, b.cat, name)
+}
+
+// changePolicy applies a request to a record.
+func (b *Backend) changePolicy(m *catalog.Medium, r *atollv1.SetRedundancyRequest) (err error) {
+	now := settings.Of(*m)
+	p, classes := now.Redundancy, changeClasses(now.Classes, r.DiskClass, r.ColdClass, r.ColdAfter)
+	if r.Redundancy != "" {
+		if p, err = b.redundancy(r.Redundancy, 0); err != nil {
+			return err
+		}
+	}
+	if err := b.checkClasses(withClasses(p, classes), m.Policy); err != nil {
+		return err
+	}
+	return settings.Change(m, func(s *settings.Settings) {
+		s.Redundancy, s.Classes = p, classes
+		s.Cache = cmp.Or(settings.CacheMode(r.GetCache()), s.Cache)
+		if r.Exclusive != nil {
+			s.Exclusive = *r.Exclusive
+		}
+		if r.MinReplicas != nil {
+			s.MinReplicas = int(*r.MinReplicas)
+		}
+	})
+}
+
+// setRedundancyHere is SetRedundancy at the primary. Existing data is converted in the background, and
+// the volume stays open for that.
+func (b *Backend) setRedundancyHere(ctx context.Context, rec catalog.Medium, r *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
+	if err := b.lowerMinReplicas(ctx, rec.ID, r); err != nil {
+		return nil, naming.Named(fmt.Errorf("change %s: %w", naming.Called(rec), err), rec)
+	}
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	defer o.Release()
+	var refused error
+	err = o.Medium().Update(ctx, func(m *catalog.Medium) { refused = b.changePolicy(m, r) })
+	if err = cmp.Or(err, refused); err != nil {
+		return nil, naming.Named(fmt.Errorf("change %s: %w", naming.Called(rec), err), rec)
+	}
+	if o.Medium().OffClassAfterMark() { // The next write goes to the new class.
+		if err := o.Medium().SealOpen(ctx); err != nil {
+			b.log.Debug("open segments not sealed; retrying in the background", "medium", rec.ID, "err", err)
+		}
+	}
+	o.Volume().Reclaim()
+	b.monitor.ReviseClone(ctx, rec.ID)
+	v := b.describe(o.Medium().Info())
+	v.SharedRedundancy, err = b.monitor.SharedRedundancy(ctx, o.Medium().Info())
+	return v, err
+}

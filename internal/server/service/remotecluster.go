@@ -1,0 +1,34 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// EnsureUser implements mirror.Control.
+func (b *Backend) EnsureUser(ctx context.Context, u catalog.User) (catalog.User, error) {
+	have, err := b.cat.User(ctx, u.Name)
+	if !errors.Is(err, atoll.ErrNotExist) {
+		return have, err
+	}
+	if err := b.checkForeignUser(ctx, u); err != nil {
+		return catalog.User{}, err
+	}
+	if have, err = b.cat.CreateUser(ctx, u); errors.Is(err, atoll.ErrExist) {
+		return b.cat.User(ctx, u.Name)
+	}
+	return have, err
+}
+
+// checkForeignUser validates a user that comes from another cluster.
+func (b *Backend) checkForeignUser(ctx context.Context, u catalog.User) error {
+	err := cmp.Or(b.checkNewUser(ctx, u.Name), checkNotAdmin(u))
+	if u.Directory != "" {
+		err = cmp.Or(err, catalog.ValidateDirectory(u.Directory))
+	}
+	return err
+}

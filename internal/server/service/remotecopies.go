@@ -1,0 +1,363 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/backup/offsite"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/primary/naming"
+	"github.com/atollstore/atoll/internal/server/maintenance"
+)
+
+const (
+	// maxNamedCopies is how many media or copies one request may name.
+	maxNamedCopies = 1000
+	// maxListedCopies is how many copies one answer has.
+	maxListedCopies = 100000
+)
+
+func checkCount(n, minimum int) error {
+	if n < minimum || n > maxNamedCopies {
+		return fmt.Errorf("%d names: want %d to %d: %w", n, minimum, maxNamedCopies, atoll.ErrInvalid)
+	}
+	return nil
+}
+
+// openStore opens a remote for a call. Calls that only start a job do it too, so that a store
+// that cannot be used is reported immediately.
+func (b *Backend) openStore(ctx context.Context, name string, write bool) (*offsite.Store, error) {
+	r, err := b.findRemote(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if write && r.ReadOnly {
+		return nil, api.WithHint(fmt.Errorf("remote %q is %w", name, atoll.ErrReadOnly), "remove it, and add it again without --read-only")
+	}
+	return offsite.Open(ctx, r)
+}
+
+func (b *Backend) listStore(ctx context.Context, name string) (offsite.Listing, error) {
+	store, err := b.openStore(ctx, name, false)
+	if err != nil {
+		return offsite.Listing{}, err
+	}
+	defer store.Close()
+	return store.ListingFor(ctx, b.cat)
+}
+
+func (b *Backend) checkWritable(ctx context.Context, name string) error {
+	store, err := b.openStore(ctx, name, true)
+	if err == nil {
+		store.Close()
+	}
+	return err
+}
+
+// startJobs records jobs, and returns them as tasks.
+func (b *Backend) startJobs(ctx context.Context, jobs ...catalog.RemoteJob) (*atollv1.RemoteTasks, error) {
+	out := &atollv1.RemoteTasks{}
+	for _, j := range jobs {
+		if j.Medium != 0 {
+			j.Process = offsite.Primary(ctx, b.cat, j.Medium)
+		}
+		j, err := b.cat.AddRemoteJob(ctx, j)
+		if err != nil {
+			return nil, err
+		}
+		out.Tasks = append(out.Tasks, jobTask(j))
+	}
+	return out, nil
+}
+
+// CopyToRemote implements api.Remotes.
+func (b *Backend) CopyToRemote(ctx context.Context, q *atollv1.CopyToRemoteRequest) (*atollv1.RemoteTasks, error) {
+	if err := cmp.Or(checkCount(len(q.Media), 1), checkRemoteRate(q.Rate)); err != nil {
+		return nil, err
+	}
+	if err := b.checkWritable(ctx, q.Remote); err != nil {
+		return nil, err
+	}
+	jobs := make([]catalog.RemoteJob, len(q.Media))
+	var unversioned []string
+	var made *atollv1.CreateVersionResponse
+	st, current := b.cat.State(), map[int]bool{}
+	for i, text := range q.Media {
+		rec, version, err := b.findVersionNumber(ctx, text)
+		current[i] = version == 0
+		if err == nil && current[i] && mediaset.Mirrored(rec) {
+			version, err = offsite.FollowerVersion(st, rec)
+		}
+		if err != nil {
+			return nil, err
+		}
+		jobs[i] = catalog.RemoteJob{Kind: catalog.JobCopy, Remote: q.Remote, Medium: rec.ID, Name: rec.Name, Version: version, Rate: q.Rate}
+		if version == 0 {
+			unversioned = append(unversioned, rec.Name)
+		}
+	}
+	if len(unversioned) > 0 {
+		var err error
+		made, err = b.CreateVersion(ctx, &atollv1.CreateVersionRequest{
+			Media: unversioned, Memo: "for remote " + q.Remote, Properties: map[string]string{offsite.PropMadeFor: q.Remote},
+		})
+		if err != nil {
+			return nil, err
+		}
+		for i := range jobs {
+			if jobs[i].Version == 0 {
+				jobs[i].Version = made.Versions[slices.Index(unversioned, jobs[i].Name)].Number
+			}
+		}
+	}
+	joinSeries(st, jobs, current, made.GetVersions())
+	return b.startJobs(ctx, jobs...)
+}
+
+// findVersionNumber resolves NAME@VERSION. The number is 0 for NAME alone.
+func (b *Backend) findVersionNumber(ctx context.Context, text string) (catalog.Medium, uint64, error) {
+	name, spec, err := naming.SplitSpec(text)
+	if err != nil {
+		return catalog.Medium{}, 0, err
+	}
+	rec, err := naming.Find(ctx, b.cat, name)
+	if err != nil || spec.IsZero() {
+		return rec, 0, err
+	}
+	if err := b.volumes.Settled(ctx, rec.ID); err != nil {
+		return rec, 0, err
+	}
+	view, err := medium.OpenView(ctx, b.volumes.MediumOptions(), rec.ID, spec)
+	if errors.Is(err, atoll.ErrNotExist) {
+		err = api.WithHint(fmt.Errorf("version %q: %w", text, atoll.ErrNotExist), fmt.Sprintf("%q lists the versions", "atoll versions "+name))
+	}
+	if err != nil {
+		return rec, 0, err
+	}
+	return rec, view.Version().Number, view.Close(ctx)
+}
+
+// SetRemoteSchedule implements api.Remotes.
+func (b *Backend) SetRemoteSchedule(ctx context.Context, q *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error) {
+	rec, err := naming.Find(ctx, b.cat, q.Name)
+	if err != nil {
+		return nil, err
+	}
+	if rule, ruled := b.cat.State().RuleOf(q.Remote, rec.Name); ruled {
+		return nil, api.WithHint(fmt.Errorf("rule %q copies %s to remote %q: %w", rule.Name, naming.Called(rec), q.Remote, atoll.ErrInvalid),
+			`change that rule, or give the medium its own; see "atoll remote rule"`)
+	}
+	if q.Off {
+		return b.endRemoteSchedule(ctx, rec, q.Remote)
+	}
+	if err := mediaset.RefuseReceiving(rec); err != nil {
+		return nil, err
+	}
+	interval, err := offsite.IntervalOf(rec)
+	if err != nil {
+		return nil, api.WithHint(err, fmt.Sprintf("give it one first, such as %q", "atoll schedule "+rec.Name+" daily=7"))
+	}
+	// The retention is fixed now. The medium's owner may change its schedule, and must not be able
+	// to delete copies in that way.
+	before := b.cat.State().RemoteCopies[catalog.RemoteCopyKey{Medium: rec.ID, Remote: q.Remote}]
+	keep, err := settings.NormalizeSchedule(cmp.Or(q.Keep, before.Keep, settings.Of(rec).Schedule))
+	if err == nil && keep == "" {
+		err = fmt.Errorf("the retention has no rule: %w", atoll.ErrInvalid)
+	}
+	if err == nil {
+		err = b.checkWritable(ctx, q.Remote)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c, err := b.cat.UpdateRemoteCopy(ctx, rec, q.Remote, func(c *catalog.RemoteCopy) {
+		if !c.Scheduled {
+			c.Since = time.Now().UTC()
+		}
+		c.Scheduled, c.Rule, c.Keep, c.Interval = true, "", keep, interval
+	})
+	if err == nil && !before.Scheduled {
+		c, err = b.wantFirstCopy(ctx, rec, q.Remote)
+	}
+	if err == nil {
+		err = b.wantTogether(ctx, q.Remote, q.Together)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return copyState(q.Remote, c, time.Now()), nil
+}
+
+// wantFirstCopy has the newest version of a medium's schedule copied, so that the first copy need not
+// wait for the next period. If there is none, the schedule is about to make one.
+func (b *Backend) wantFirstCopy(ctx context.Context, rec catalog.Medium, remote string) (catalog.RemoteCopy, error) {
+	list, err := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: rec.Name})
+	if err != nil {
+		return catalog.RemoteCopy{}, err
+	}
+	return b.cat.UpdateRemoteCopy(ctx, rec, remote, func(c *catalog.RemoteCopy) {
+		for _, v := range list.Versions {
+			if v.Properties[maintenance.PropMadeBy] != "" && v.Number > max(c.Last.Version, c.Wanted) {
+				c.Wanted, c.WantedGroup = v.Number, catalog.CopyGroup{}
+			}
+		}
+	})
+}
+
+func (b *Backend) endRemoteSchedule(ctx context.Context, rec catalog.Medium, remote string) (*atollv1.CopyState, error) {
+	if _, err := b.findRemote(ctx, remote); err != nil {
+		return nil, err
+	}
+	if !b.cat.State().RemoteCopies[catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote}].Scheduled {
+		return nil, fmt.Errorf("%s is not copied to remote %q by schedule: %w", naming.Called(rec), remote, atoll.ErrInvalid)
+	}
+	c, err := b.cat.UpdateRemoteCopy(ctx, rec, remote, func(c *catalog.RemoteCopy) {
+		c.Scheduled, c.Keep, c.Wanted, c.Interval, c.Error = false, "", 0, 0, ""
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, j := range b.cat.State().RemoteJobs {
+		if j.Scheduled && j.Active() && j.Medium == rec.ID && j.Remote == remote {
+			if _, err := offsite.Cancel(ctx, b.cat, j.ID); err != nil && !errors.Is(err, atoll.ErrNotExist) {
+				return nil, err
+			}
+		}
+	}
+	return copyState(remote, c, time.Now()), nil
+}
+
+// ListCopies implements api.Remotes.
+func (b *Backend) ListCopies(ctx context.Context, q *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error) {
+	unfinished, err := b.listUnfinished(ctx, q.Remote, q.Name)
+	if err != nil {
+		return nil, err
+	}
+	list, err := b.listStore(ctx, q.Remote)
+	copies := list.Copies()
+	if err == nil && q.Name != "" {
+		if copies, err = list.Match(q.Name); len(unfinished) > 0 {
+			err = unlessMissing(err)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	out := &atollv1.ListCopiesResponse{Unfinished: unfinished, Omitted: int32(max(len(copies)-maxListedCopies, 0))}
+	for _, c := range copies[:min(len(copies), maxListedCopies)] {
+		out.Copies = append(out.Copies, copyMessage(c))
+	}
+	return out, nil
+}
+
+func copyMessage(c offsite.Copy) *atollv1.Copy {
+	m := c.Meta
+	out := &atollv1.Copy{
+		Id: c.ID, Name: m.Name, Kind: string(m.Layout.Kind), Owner: m.Owner, Version: m.Version, VersionName: m.VersionName, Memo: m.Memo,
+		UsedBytes: m.Used, SentBytes: c.Sent, Scheduled: m.Scheduled, Damaged: errors.Is(c.Restorable(), atoll.ErrCorrupt), Source: c.Medium, Group: m.Group,
+		CurrentName: c.Location.Name, MediumDeleted: c.Location.Deleted,
+	}
+	if !c.Time.IsZero() {
+		out.Time, out.Finished = timestamppb.New(c.Time), timestamppb.New(c.Finished)
+	}
+	if m.Layout.Kind == catalog.KindVolume {
+		out.SizeBytes = c.Size
+	}
+	return out
+}
+
+// VerifyRemote implements api.Remotes.
+func (b *Backend) VerifyRemote(ctx context.Context, q *atollv1.VerifyRemoteRequest) (*atollv1.RemoteTasks, error) {
+	if err := checkRemoteRate(q.Rate); err != nil {
+		return nil, err
+	}
+	list, err := b.listStore(ctx, q.Remote)
+	if err != nil {
+		return nil, err
+	}
+	job := catalog.RemoteJob{Kind: catalog.JobVerify, Remote: q.Remote, ReadData: q.Read, Rate: q.Rate}
+	if q.Copy == "" {
+		return b.startJobs(ctx, job)
+	}
+	copies, err := list.Match(q.Copy)
+	if err != nil {
+		return nil, err
+	}
+	if len(copies) == 1 {
+		job.CopyID = copies[0].ID
+		return b.startJobs(ctx, job)
+	}
+	var jobs []catalog.RemoteJob // There is one job for each medium that has had the name.
+	for _, c := range copies {
+		job.Source = c.Medium
+		if c.Medium != "" && !slices.ContainsFunc(jobs, func(j catalog.RemoteJob) bool { return j.Source == c.Medium }) {
+			jobs = append(jobs, job)
+		}
+	}
+	return b.startJobs(ctx, jobs...)
+}
+
+// PruneRemote implements api.Remotes.
+func (b *Backend) PruneRemote(ctx context.Context, q *atollv1.PruneRemoteRequest) (*atollv1.RemoteTasks, error) {
+	if err := checkCount(len(q.Copies), 0); err != nil {
+		return nil, err
+	}
+	purgeAfter, err := b.purgeAge(q.PurgeAfter)
+	if err != nil {
+		return nil, err
+	}
+	store, err := b.openStore(ctx, q.Remote, true)
+	if err != nil {
+		return nil, err
+	}
+	defer store.Close()
+	list, err := store.ListingFor(ctx, b.cat)
+	if err != nil {
+		return nil, err
+	}
+	var ids, labels []string
+	for _, spec := range q.Copies {
+		copies, err := list.ToForget(spec)
+		if err != nil {
+			return nil, err
+		}
+		for _, c := range copies {
+			if !slices.Contains(ids, c.ID) {
+				ids, labels = append(ids, c.ID), append(labels, c.Label())
+			}
+		}
+	}
+	if q.DryRun {
+		return &atollv1.RemoteTasks{Notes: labels}, nil
+	}
+	if q.Unfinished {
+		if err := store.AbandonUnfinished(ctx, b.cat.State()); err != nil {
+			return nil, err
+		}
+	}
+	for _, id := range ids {
+		if err = store.Forget(ctx, id); err != nil {
+			break
+		}
+	}
+	if _, failed := offsite.Reconcile(ctx, b.cat, b.cat.State(), store); err != nil || failed != nil {
+		return nil, cmp.Or(err, failed)
+	}
+	out, err := b.startJobs(ctx, catalog.RemoteJob{Kind: catalog.JobPrune, Remote: q.Remote, PurgeAfter: purgeAfter})
+	if err == nil {
+		out.Notes = labels
+	}
+	return out, err
+}

@@ -1,0 +1,113 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// minScrubInterval is the shortest time between two scrubs of a store.
+const minScrubInterval = time.Minute
+
+// requireLevelRules refuses a feature that a server of release 0.2.0 would ignore.
+func (b *Backend) requireLevelRules(what string) error {
+	return b.cat.State().RequireLevel(catalog.LevelRules, what, atoll.ErrVersion)
+}
+
+// SetRemoteScrub implements api.Remotes.
+func (b *Backend) SetRemoteScrub(ctx context.Context, q *atollv1.SetRemoteScrubRequest) (*atollv1.RemoteScrub, error) {
+	r, err := b.findRemote(ctx, q.Name)
+	switch {
+	case err != nil:
+	case !r.IsStore():
+		err = fmt.Errorf("remote %q is a cluster, not a store: %w", q.Name, atoll.ErrInvalid)
+	case q.Interval != nil && q.Interval.AsDuration() < minScrubInterval:
+		err = fmt.Errorf("scrubs must be at least %s apart: %w", atoll.FormatDuration(minScrubInterval), atoll.ErrInvalid)
+	case q.GetPercent() < 0 || q.GetPercent() > 100:
+		err = fmt.Errorf("a scrub reads 0 to 100 percent of the data: %w", atoll.ErrInvalid)
+	default:
+		err = b.requireLevelRules("a scrub of a store")
+	}
+	if err != nil {
+		return nil, err
+	}
+	r, err = b.cat.UpdateRemote(ctx, q.Name, func(r *catalog.Remote) {
+		s := &r.Scrub
+		s.Interval, s.Percent, _ = r.ScrubSchedule()
+		s.Off = q.Off
+		if q.Interval != nil {
+			s.Interval = q.Interval.AsDuration()
+		}
+		if q.Percent != nil {
+			s.Percent = int(q.GetPercent())
+		}
+		if q.Now {
+			s.Started = time.Unix(0, 0).UTC()
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return scrubMessage(b.cat.State(), r), nil
+}
+
+func scrubMessage(st *catalog.State, r catalog.Remote) *atollv1.RemoteScrub {
+	if !r.IsStore() {
+		return nil
+	}
+	interval, percent, on := r.ScrubSchedule()
+	out := &atollv1.RemoteScrub{
+		Off: !on || st.Cluster.Level < catalog.LevelRules, Interval: durationpb.New(interval), Percent: int32(percent), Error: r.Scrub.Error,
+	}
+	if !r.Scrub.Ended.IsZero() {
+		out.Verified = timestamppb.New(r.Scrub.Ended)
+	}
+	return out
+}
+
+// checkAllowHoles refuses a restore with holes that cannot be carried out.
+func (b *Backend) checkAllowHoles(q *atollv1.RestoreFromRemoteRequest) error {
+	switch {
+	case !q.AllowHoles:
+		return nil
+	case q.All:
+		return fmt.Errorf("only copies that are named can be restored with holes: %w", atoll.ErrInvalid)
+	}
+	return b.requireLevelRules("a restore with holes")
+}
+
+func lossMessage(l *catalog.RestoreLoss) *atollv1.RestoreLoss {
+	if l == nil {
+		return nil
+	}
+	out := &atollv1.RestoreLoss{Bytes: l.Bytes, Files: l.Files, MoreRanges: l.MoreRanges, MoreFiles: l.MoreFiles, Index: l.Index}
+	for _, r := range l.Ranges {
+		out.Ranges = append(out.Ranges, &atollv1.LostRange{Offset: r[0], Length: r[1]})
+	}
+	return out
+}
+
+// listUnfinished returns the unfinished copies in a store, or those that were begun under a name.
+func (b *Backend) listUnfinished(ctx context.Context, remote, name string) (out []*atollv1.Copy, err error) {
+	store, err := b.openStore(ctx, remote, false)
+	if err != nil {
+		return nil, err
+	}
+	defer store.Close()
+	copies, err := store.UnfinishedCopies(ctx)
+	for _, c := range copies {
+		if (name == "" || name == c.Meta.Name) && len(out) < maxListedCopies {
+			m := copyMessage(c)
+			m.Finished, m.Damaged = nil, c.Damaged
+			out = append(out, m)
+		}
+	}
+	return out, err
+}

@@ -1,0 +1,92 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/backup/offsite"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
+	"github.com/atollstore/atoll/internal/primary/naming"
+)
+
+// ListExpiringCopies implements api.Remotes.
+func (b *Backend) ListExpiringCopies(ctx context.Context, q *atollv1.ListExpiringCopiesRequest) (*atollv1.ListCopiesResponse, error) {
+	var copies []offsite.Copy
+	var err error
+	switch {
+	case (q.Rule == nil) == (len(q.Schedules) == 0):
+		err = fmt.Errorf("want either a rule or schedules: %w", atoll.ErrInvalid)
+	case q.Rule != nil:
+		copies, err = b.expiringWithRule(ctx, q.Rule)
+	default:
+		copies, err = b.expiringWithSchedules(ctx, q.Schedules)
+	}
+	if err != nil {
+		return nil, err
+	}
+	out := &atollv1.ListCopiesResponse{Omitted: int32(max(len(copies)-maxListedCopies, 0))}
+	for _, c := range copies[:min(len(copies), maxListedCopies)] {
+		out.Copies = append(out.Copies, copyMessage(c))
+	}
+	return out, nil
+}
+
+func (b *Backend) expiringWithRule(ctx context.Context, q *atollv1.SetRemoteRuleRequest) ([]offsite.Copy, error) {
+	rule, err := b.checkRule(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	old, exists := b.cat.State().RemoteRules[rule.Name]
+	if exists && old.Remote != rule.Remote {
+		return nil, fmt.Errorf("rule %q: %w", rule.Name, errOtherRemote(old))
+	}
+	if old.SameSettings(rule) {
+		return nil, nil
+	}
+	list, err := b.listStore(ctx, rule.Remote)
+	if err != nil {
+		return nil, err
+	}
+	return list.ExpiringWithRule(ctx, b.cat, rule, time.Now())
+}
+
+func (b *Backend) expiringWithSchedules(ctx context.Context, schedules []*atollv1.SetRemoteScheduleRequest) ([]offsite.Copy, error) {
+	if len(schedules) > catalog.MaxRemoteCopies {
+		return nil, fmt.Errorf("want at most %d schedules: %w", catalog.MaxRemoteCopies, atoll.ErrTooLarge)
+	}
+	st, remote, changed := b.cat.State(), schedules[0].GetRemote(), map[atoll.MediumID]string{}
+	for _, q := range schedules {
+		if q.GetRemote() != remote {
+			return nil, fmt.Errorf("want schedules for one remote: %w", atoll.ErrInvalid)
+		}
+		rec, err := naming.Find(ctx, b.cat, q.GetName())
+		if errors.Is(err, atoll.ErrNotExist) && len(schedules) > 1 { // Its own call fails, and the others need not.
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		before, recorded := st.RemoteCopies[catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote}]
+		keep, err := settings.NormalizeSchedule(cmp.Or(q.GetKeep(), before.Keep, settings.Of(rec).Schedule))
+		if err != nil {
+			return nil, err
+		}
+		if recorded && before.Rule == "" && !q.GetOff() && keep != before.Keep {
+			changed[rec.ID] = keep
+		}
+	}
+	if len(changed) == 0 {
+		return nil, nil
+	}
+	list, err := b.listStore(ctx, remote)
+	if err != nil {
+		return nil, err
+	}
+	return list.ExpiringWithSchedules(st, changed)
+}

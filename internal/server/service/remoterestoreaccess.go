@@ -1,0 +1,97 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/backup/offsite"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
+)
+
+// recordedOwner returns a medium's last known owner, or for a restore under another name that of the copy.
+func recordedOwner(q *atollv1.RestoreFromRemoteRequest, c offsite.Copy) string {
+	if q.NewName != "" {
+		return cmp.Or(c.Meta.Owner, catalog.Root)
+	}
+	return cmp.Or(c.Location.Owner, c.Meta.Owner, catalog.Root)
+}
+
+// restoreAccess gives the new record m the owner and the bucket rules of a copy's medium, and returns notes.
+func (b *Backend) restoreAccess(ctx context.Context, q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, m *catalog.Medium) (notes []string, err error) {
+	m.Owner = recordedOwner(q, c)
+	if q.All && c.Location.Deleted && m.Owner != catalog.Root {
+		u, err := b.cat.User(ctx, m.Owner)
+		if unlessMissing(err) != nil {
+			return nil, err
+		}
+		if u.Quota > 0 {
+			notes = append(notes, fmt.Sprintf("%s belongs to root here, so that a deleted medium takes none of the quota of %q", m.Name, m.Owner))
+			m.Owner = catalog.Root
+		}
+	}
+	var why string
+	switch rules := c.Location.BucketRules; {
+	case rules == "":
+	case m.Name != c.Location.Name: // The policy names the bucket, and a second one must not become public unasked.
+		why = "they are those of " + c.Location.Name
+	case c.Location.Deleted:
+		why = "it had been deleted"
+	case !strings.HasPrefix(rules, "{") || !json.Valid([]byte(rules)):
+		why = "they were too large for the store, or cannot be read"
+	default:
+		settings.BucketRules.Set(m, rules)
+	}
+	if why != "" {
+		notes = append(notes, fmt.Sprintf("not restored: the bucket rules of %s: %s", m.Name, why))
+	}
+	return notes, nil
+}
+
+// restoreKeys adds the access keys of a description, unless an earlier restore has. If the description
+// is not trusted, a key is added only for a user who came from it.
+func (r *clusterRestore) restoreKeys(ctx context.Context, c *offsite.Cluster, again, trusted bool) error {
+	if len(c.AccessKeys) == 0 {
+		return nil
+	}
+	keys, err := r.b.cat.ImportKeys(ctx, r.b.opts.Keys)
+	if err != nil {
+		return err
+	}
+	created := map[string]time.Time{}
+	for _, u := range c.Users {
+		created[u.Name] = u.Created
+	}
+	for _, k := range c.AccessKeys {
+		if keys.Has(k.ID) || k.Expired() {
+			continue
+		}
+		if again {
+			r.note("passed over: access key %.20q: the keys were restored before", k.ID)
+			continue
+		}
+		u, err := r.b.cat.User(ctx, k.User)
+		sameUser := u.Name != catalog.Root && u.Created.Equal(created[u.Name])
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err != nil:
+			err = fmt.Errorf("access key %.20q: %w", k.ID, err)
+		case !trusted && !sameUser:
+			err = fmt.Errorf("access key %.20q: it would act as this cluster's user %q; repeat with --from %.8s: %w", k.ID, u.Name, c.ID, atoll.ErrInvalid)
+		default:
+			err = keys.Add(ctx, k, u)
+		}
+		r.leaveOut(err)
+		if err == nil {
+			r.out.Cluster.AccessKeys++
+		}
+	}
+	return nil
+}

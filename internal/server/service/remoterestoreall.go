@@ -1,0 +1,259 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/backup/offsite"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
+)
+
+// maxClusterNotes bounds the notes about users, directories and rules.
+const maxClusterNotes = 1000
+
+// clusterRestore creates the users, access keys, settings, directories and rules of a stored description. It changes
+// nothing that exists, and an entry that fails does not stop the others.
+type clusterRestore struct {
+	b      *Backend
+	remote string
+	out    *atollv1.RemoteTasks
+	// users has the names of the description's users, and media those of the live media to be restored.
+	users, media map[string]bool
+}
+
+// restoreCluster restores what the cluster of a plan's copies had besides media, and reports in out.
+// It comes before the media, so that none is ever there without its owner's restrictions.
+func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, q *atollv1.RestoreFromRemoteRequest, plan offsite.Plan, out *atollv1.RemoteTasks) {
+	r := &clusterRestore{b: b, remote: q.Remote, out: out, users: map[string]bool{}, media: map[string]bool{}}
+	out.Cluster = &atollv1.RestoredCluster{}
+	c, note, err := store.ChooseCluster(ctx, b.cat.State().Cluster.ID.String(), plan.Clusters)
+	r.leaveOut(err)
+	if note != "" {
+		r.note("%s", note)
+	}
+	if c == nil {
+		return
+	}
+	out.Cluster.Id, out.Cluster.Time = c.ID, timestamppb.New(c.Time)
+	for _, planned := range plan.Copies {
+		r.media[planned.Location.Name] = !planned.Location.Deleted
+	}
+	r.leaveOut(r.restoreUsers(ctx, c, q.Cluster != ""))
+	if len(out.Cluster.Users) > 0 && !store.Encrypted() {
+		r.note(`an unencrypted store keeps no passwords or admins: see "atoll user passwd"`)
+	}
+	for _, note := range c.LeftOut.Notes() {
+		r.note("%s", note)
+	}
+	for _, d := range c.Directories {
+		r.leaveOut(r.restoreDirectory(ctx, d))
+		if ctx.Err() != nil {
+			return
+		}
+	}
+	for _, rule := range c.Rules {
+		r.leaveOut(r.restoreRule(ctx, rule))
+	}
+}
+
+func (r *clusterRestore) note(format string, args ...any) {
+	if len(r.out.Notes) < maxClusterNotes {
+		r.out.Notes = append(r.out.Notes, fmt.Sprintf(format, args...))
+	}
+}
+
+// leaveOut records an error, if there is one.
+func (r *clusterRestore) leaveOut(err error) {
+	if err != nil {
+		r.out.Cluster.Omitted++
+		r.out.OmittedCode = cmp.Or(r.out.OmittedCode, api.KindName(err))
+		r.note("left out: %v", err)
+	}
+}
+
+// restoreUsers restores a cluster's users, access keys and settings once, so that a repeated restore does
+// not bring back one that was removed since. A cluster in use takes administrators only from a cluster that was named.
+func (r *clusterRestore) restoreUsers(ctx context.Context, c *offsite.Cluster, named bool) error {
+	rec, err := r.b.cat.Remote(ctx, r.remote)
+	if err != nil {
+		return err
+	}
+	inUse, complete := false, true
+	err = r.b.cat.EachMedium(ctx, "", func(m catalog.Medium) { inUse = inUse || m.RestoredFrom == "" })
+	if err != nil {
+		return err
+	}
+	for _, u := range c.Users {
+		have, err := r.b.cat.User(ctx, u.Name)
+		customized := u.Hash != "" || u.Strict || u.Quota != 0
+		// Root has no record until it is changed, and an unencrypted store may have kept nothing of it.
+		changesRoot := u.Name == catalog.Root && have.Rev == 0 && customized
+		missing := errors.Is(err, atoll.ErrNotExist)
+		changesAdmins := u.Admin && missing || changesRoot
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case rec.UsersFrom == c.ID:
+			r.users[u.Name] = true
+			if missing {
+				r.note("passed over: user %.80q: the users were restored before", u.Name)
+			}
+		case inUse && !named && changesAdmins:
+			complete = false
+			r.leaveOut(fmt.Errorf("administrator %.80q: this cluster has media of its own; repeat with --from %.8s: %w", u.Name, c.ID, atoll.ErrInvalid))
+		case inUse && !named && u.Name == catalog.Root:
+			r.users[u.Name] = true
+		default:
+			if err := r.restoreUser(ctx, u); err != nil {
+				complete = false
+				r.leaveOut(fmt.Errorf("user %.80q: %w", u.Name, err))
+			}
+		}
+	}
+	again, trusted := rec.UsersFrom == c.ID, named || !inUse
+	if !again {
+		r.restoreSettings(ctx, c, trusted)
+	}
+	failures := r.out.Cluster.Omitted
+	if err := r.restoreKeys(ctx, c, again, trusted); err != nil {
+		return err
+	}
+	if complete && r.out.Cluster.Omitted == failures {
+		_, err = r.b.cat.UpdateRemote(ctx, r.remote, func(rec *catalog.Remote) { rec.UsersFrom = c.ID })
+	}
+	return err
+}
+
+func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) error {
+	u := catalog.User{
+		Name: saved.Name, Hash: saved.Hash, Strict: saved.Strict, Admin: saved.Admin, Viewer: saved.Viewer,
+		Quota: max(saved.Quota, 0), Directory: saved.Directory, Created: saved.Created,
+	}
+	err := cmp.Or(r.b.checkViewer(u), r.b.checkForeignUser(ctx, u))
+	if err != nil {
+		return err
+	}
+	r.users[u.Name] = true
+	if _, err = r.b.cat.CreateUser(ctx, u); err == nil {
+		r.out.Cluster.Users = append(r.out.Cluster.Users, u.Name)
+		if u.Admin {
+			r.note("restored the administrator %q", u.Name)
+		}
+	}
+	if !errors.Is(err, atoll.ErrExist) {
+		return err
+	}
+	have, err := r.b.cat.User(ctx, u.Name)
+	if err == nil && !have.Created.Equal(u.Created) {
+		r.note("user %q is left as it is, and owns the restored media of that user", u.Name)
+	}
+	return err
+}
+
+// restoreSettings sets what is not set here. Unless the description is trusted, it only names the values.
+func (r *clusterRestore) restoreSettings(ctx context.Context, c *offsite.Cluster, trusted bool) {
+	have := settings.OverrideValues(r.b.cat.State().Overrides)
+	for _, name := range slices.Sorted(maps.Keys(c.Settings)) {
+		switch value := c.Settings[name]; {
+		case have[name] == value:
+		case have[name] != "":
+			r.note("setting %.40q is left as it is; it was %.40q", name, value)
+		case !trusted:
+			r.note("passed over: setting %.40q, which was %.40q: this cluster has media of its own", name, value)
+		default:
+			_, err := r.b.SetConfig(ctx, &atollv1.SetConfigRequest{Name: name, Value: value})
+			r.leaveOut(err)
+			if err == nil {
+				r.out.Cluster.Settings = append(r.out.Cluster.Settings, name+"="+value)
+			}
+		}
+	}
+}
+
+func (r *clusterRestore) restoreDirectory(ctx context.Context, d offsite.Directory) error {
+	if err := cmp.Or(catalog.ValidateDirectory(d.Path), catalog.CheckUserName(d.Owner)); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(offsite.Directories(d.Path+"/"), func(path string) bool { return r.media[path] }) {
+		r.note("passed over: directory %q: a restored medium needs the name", d.Path)
+		return nil
+	}
+	e, err := r.b.cat.Entry(ctx, d.Path)
+	if e.Dir != nil && e.Dir.Owner != d.Owner {
+		r.note("directory %q is left as it is: it belongs to %q, not to %q", d.Path, e.Dir.Owner, d.Owner)
+	}
+	if e.Dir != nil || unlessMissing(err) != nil {
+		return err
+	}
+	// If the original cluster had the user too, an administrator there has given the directory away.
+	if top, _, _ := strings.Cut(d.Path, "/"); !r.users[top] {
+		if err := r.b.CheckReserved(ctx, d.Path, d.Owner); err != nil {
+			return err
+		}
+	}
+	if _, err := r.b.cat.MakeDirectory(ctx, d.Path, d.Owner, false); err != nil {
+		return err
+	}
+	r.out.Cluster.Directories++
+	return nil
+}
+
+// restoreRule adds a rule, paused. It never adds a remote: which addresses the servers contact,
+// and with which credentials, is not for a store to say.
+func (r *clusterRestore) restoreRule(ctx context.Context, saved offsite.SavedRule) error {
+	if _, err := settings.ParseScheduleAt(saved.Keep, saved.At, saved.TimeZone); err != nil {
+		return fmt.Errorf("rule %.80q: %w", saved.Name, err)
+	}
+	rule := catalog.RemoteRule{Name: saved.Name, Remote: r.remote, Paths: saved.Paths, Keep: saved.Keep, RuleOptions: saved.RuleOptions, Paused: true}
+	if saved.Store != "" {
+		rule.Remote = storeAt(r.b.cat.State(), saved.Store)
+		if rule.Remote == "" {
+			r.note("passed over: rule %.80q: add a remote for %.200q, and repeat the restore", saved.Name, saved.Store)
+			return nil
+		}
+	}
+	_, err := r.b.cat.AddRemoteRule(ctx, rule)
+	if err == nil {
+		r.out.Cluster.Rules = append(r.out.Cluster.Rules, rule.Name)
+	}
+	if !errors.Is(err, atoll.ErrExist) {
+		return err
+	}
+	have, err := r.b.cat.RemoteRule(ctx, rule.Name)
+	if err == nil && !have.SameSettings(rule) {
+		r.note("rule %q is left as it is, and differs from the stored one", rule.Name)
+	}
+	return err
+}
+
+// storeAt returns the name of a store that has an address, or "".
+func storeAt(st *catalog.State, address string) string {
+	for _, name := range slices.Sorted(maps.Keys(st.Remotes)) {
+		if rec := st.Remotes[name]; rec.IsStore() && rec.Address == address {
+			return name
+		}
+	}
+	return ""
+}
+
+// checkVersionsRestore refuses a restore of earlier versions that a job could not carry out.
+func (b *Backend) checkVersionsRestore(q *atollv1.RestoreFromRemoteRequest) error {
+	switch {
+	case !q.Versions:
+		return nil
+	case q.AllowHoles:
+		return fmt.Errorf("a restore with holes cannot include earlier versions: %w", atoll.ErrInvalid)
+	}
+	return b.requireLevelRules("a restore of earlier versions")
+}

@@ -1,0 +1,371 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/backup/mirror"
+	"github.com/atollstore/atoll/internal/backup/offsite"
+	"github.com/atollstore/atoll/internal/backup/remote/objstore"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+const (
+	// maxRemoteText bounds a remote's address, region and paths, in bytes.
+	maxRemoteText = 1024
+	// minRemoteRate is the lowest rate limit. Below it requests would time out.
+	minRemoteRate = 64 << 10
+)
+
+// remoteRecord checks the definition of a remote. Its errors do not quote it: a secret may have
+// been typed in the wrong place.
+func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
+	r := catalog.Remote{
+		Name: m.GetName(), Kind: catalog.RemoteS3, Address: m.GetAddress(), Region: m.GetRegion(), CredentialsFile: m.GetCredentialsFile(),
+		KeyFile: m.GetKeyFile(), CAFile: m.GetCaFile(), Rate: m.GetRate(), ReadOnly: m.GetReadOnly(),
+		Profile: m.GetProfile(), Proxy: m.GetProxy(), VirtualHost: m.GetVirtualHost(),
+	}
+	if err := cmp.Or(catalog.ValidateRemoteName(r.Name), checkRemoteRate(r.Rate)); err != nil {
+		return r, err
+	}
+	refuse := func(why, hint string) (catalog.Remote, error) {
+		return r, api.WithHint(fmt.Errorf("remote %q: %s: %w", r.Name, why, atoll.ErrInvalid), hint)
+	}
+	if strings.HasPrefix(r.Address, "atoll://") {
+		r.Kind = catalog.RemoteCluster
+	} else if objstore.IsDirectory(r.Address) {
+		r.Kind = catalog.RemoteDirectory
+	}
+	paths := []string{r.CredentialsFile, r.KeyFile, r.CAFile}
+	hasStoreOptions := r.KeyFile+r.Region != "" || m.GetUnencrypted() || r.ReadOnly
+	switch {
+	case slices.ContainsFunc(append(paths, r.Address, r.Region, r.Profile, r.Proxy), func(text string) bool { return len(text) > maxRemoteText }):
+		return refuse(fmt.Sprintf("its address, region, profile, proxy and paths may have %d bytes each", maxRemoteText), "")
+	case slices.ContainsFunc(paths, func(path string) bool { return path != "" && !isPath(path) }):
+		return refuse("its files need absolute paths", "the servers read them; give the paths that they have there")
+	case r.Kind != catalog.RemoteDirectory && strings.ContainsAny(r.Address, "@?"):
+		return refuse("its address must not contain a login or a query", "put the credentials into a file, and name it with --credentials-file")
+	case r.Kind == catalog.RemoteDirectory && r.CredentialsFile+r.CAFile+r.Region != "":
+		return refuse("a directory has no credentials, CA or region", "")
+	case r.Kind != catalog.RemoteS3 && hasS3Options(r):
+		return refuse("only an S3 store takes a profile, a proxy or --virtual-host", "")
+	case r.Profile != "" && r.CredentialsFile == "":
+		return refuse("a profile needs a credentials file", "name it with --credentials-file")
+	case strings.ContainsAny(r.Proxy, "@?"):
+		return refuse("its proxy must not contain a login or a query", "the cluster keeps no secrets; let the proxy admit the servers by address")
+	case !r.IsStore() && hasStoreOptions:
+		return refuse("a cluster takes no key, region, --unencrypted or --read-only", "")
+	case r.IsStore() && m.GetUnencrypted() && r.KeyFile != "":
+		return refuse("want a key file or --unencrypted, not both", "")
+	case r.IsStore() && !m.GetUnencrypted() && r.KeyFile == "":
+		return refuse("a store needs a key", `"atoll remote keygen FILE" makes one for --key-file; --unencrypted does without`)
+	}
+	return r, nil
+}
+
+func hasS3Options(r catalog.Remote) bool { return r.Profile != "" || r.Proxy != "" || r.VirtualHost }
+
+// requireS3Options refuses options that an older server in the cluster would ignore.
+func (b *Backend) requireS3Options(what string) error {
+	return b.cat.State().RequireLevel(catalog.LevelS3Options, what, atoll.ErrVersion)
+}
+
+// purgeAge checks the age at which a prune purges deleted objects. With nil it purges none.
+func (b *Backend) purgeAge(asked *durationpb.Duration) (*time.Duration, error) {
+	if asked == nil {
+		return nil, nil
+	}
+	age := asked.AsDuration()
+	if age < 0 {
+		return nil, fmt.Errorf("purge after a negative time: %w", atoll.ErrInvalid)
+	}
+	return &age, b.requireS3Options("purging")
+}
+
+func plainAddress(address string) string { return path.Clean(strings.TrimPrefix(address, "file://")) }
+
+// isPath reports whether a text is an absolute path, and not the contents of a secret file.
+func isPath(text string) bool {
+	return filepath.IsAbs(text) && !strings.Contains(text, "AGE-SECRET-KEY-") && !strings.Contains(text, "AWS_SECRET") && !strings.Contains(text, "\n")
+}
+
+func checkRemoteRate(rate int64) error {
+	if rate != 0 && rate < minRemoteRate {
+		return fmt.Errorf("a rate of %d bytes a second: want at least %s, or 0 for no limit: %w", rate, atoll.FormatSize(minRemoteRate), atoll.ErrInvalid)
+	}
+	return nil
+}
+
+func remoteMessage(r catalog.Remote) *atollv1.Remote {
+	return &atollv1.Remote{
+		Name: r.Name, Kind: string(r.Kind), Address: r.Address, Region: r.Region, CredentialsFile: r.CredentialsFile, KeyFile: r.KeyFile,
+		CaFile: r.CAFile, Unencrypted: r.IsStore() && r.KeyFile == "", Rate: r.Rate, ReadOnly: r.ReadOnly, Created: timestamppb.New(r.Created),
+		Profile: r.Profile, Proxy: r.Proxy, VirtualHost: r.VirtualHost,
+	}
+}
+
+// AddRemote implements api.Remotes.
+func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*atollv1.Remote, error) {
+	r, err := remoteRecord(q.Remote)
+	if err != nil {
+		return nil, err
+	}
+	st := b.cat.State()
+	if err := st.RequireLevel(catalog.LevelRemotes, "a remote", atoll.ErrVersion); err != nil {
+		return nil, err
+	}
+	if hasS3Options(r) {
+		if err := b.requireS3Options("a profile, a proxy or --virtual-host"); err != nil {
+			return nil, err
+		}
+	}
+	for _, other := range st.Remotes {
+		if other.Name == r.Name {
+			return nil, fmt.Errorf("remote %q: %w", r.Name, atoll.ErrExist)
+		}
+		if plainAddress(other.Address) == plainAddress(r.Address) && r.IsStore() { // Each would apply its retention to the other's copies.
+			return nil, fmt.Errorf("remote %q has that address: %w", other.Name, atoll.ErrExist)
+		}
+	}
+	out := remoteMessage(r)
+	if r.IsStore() {
+		err = b.setUpStore(ctx, r, q.Existing, out)
+	} else if r.Identity, err = mirror.Identify(ctx, b.cat, r); err == nil {
+		err = b.checkAtOthers(ctx, r, "")
+	}
+	if err == nil {
+		r, err = b.cat.AddRemote(ctx, r)
+	}
+	if err != nil {
+		return nil, err
+	}
+	out.Created = timestamppb.New(r.Created)
+	return out, nil
+}
+
+// setUpStore opens or creates a store, and makes sure that all servers reach the same one. It
+// describes the store in out.
+func (b *Backend) setUpStore(ctx context.Context, r catalog.Remote, existing bool, out *atollv1.Remote) error {
+	open := offsite.Create
+	if existing {
+		open = offsite.Open
+	}
+	store, err := open(ctx, r)
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	out.Store, out.Versioned = "found", store.Versioned(ctx)
+	if store.Created() {
+		out.Store = "created"
+	}
+	if r.ReadOnly {
+		return b.checkAtOthers(ctx, r, "")
+	}
+	return store.WithProbe(ctx, func(probe string) error { return b.checkAtOthers(ctx, r, probe) })
+}
+
+func (b *Backend) checkAtOthers(ctx context.Context, r catalog.Remote, probe string) error {
+	return b.router.Others(ctx, func(_ catalog.Process, c *api.Client) error {
+		_, err := c.Remotes.CheckRemote(api.Forwarding(ctx), &atollv1.CheckRemoteRequest{Remote: remoteMessage(r), Probe: probe})
+		return err
+	})
+}
+
+// CheckRemote implements api.Remotes.
+func (b *Backend) CheckRemote(ctx context.Context, q *atollv1.CheckRemoteRequest) (*atollv1.CheckRemoteResponse, error) {
+	r, err := remoteRecord(q.Remote)
+	if err != nil {
+		return nil, err
+	}
+	if !r.IsStore() {
+		_, err := mirror.Identify(ctx, b.cat, r)
+		return &atollv1.CheckRemoteResponse{}, err
+	}
+	store, err := offsite.Open(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	defer store.Close()
+	if q.Probe != "" {
+		err = store.FindProbe(ctx, q.Probe)
+	}
+	return &atollv1.CheckRemoteResponse{}, err
+}
+
+// findRemote returns the record of a remote that a user has named.
+func (b *Backend) findRemote(ctx context.Context, name string) (catalog.Remote, error) {
+	r, err := b.cat.Remote(ctx, name)
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
+		err = api.WithHint(err, `"atoll remote ls" lists the remotes`)
+	}
+	return r, err
+}
+
+// SetRemoteRate implements api.Remotes.
+func (b *Backend) SetRemoteRate(ctx context.Context, q *atollv1.SetRemoteRateRequest) (*atollv1.Remote, error) {
+	_, err := b.findRemote(ctx, q.Name)
+	if err = cmp.Or(err, checkRemoteRate(q.Rate)); err != nil {
+		return nil, err
+	}
+	r, err := b.cat.UpdateRemote(ctx, q.Name, func(r *catalog.Remote) { r.Rate = q.Rate })
+	return remoteMessage(r), err
+}
+
+// RemoveRemote implements api.Remotes.
+func (b *Backend) RemoveRemote(ctx context.Context, q *atollv1.RemoveRemoteRequest) (*atollv1.RemoveRemoteResponse, error) {
+	r, err := b.findRemote(ctx, q.Name)
+	if err != nil {
+		return nil, err
+	}
+	st := b.cat.State()
+	if rules := st.RulesFor(r.Name); len(rules) > 0 && !q.Force {
+		return nil, api.WithHint(fmt.Errorf("rule %q uses remote %q: %w", rules[0].Name, r.Name, atoll.ErrBusy), "--force removes its rules too")
+	}
+	for key, c := range st.RemoteCopies {
+		switch {
+		case key.Remote != r.Name || c.Interval == 0 || c.Rule != "":
+		case !r.IsStore():
+			return nil, api.WithHint(fmt.Errorf("%q is mirrored with remote %q: %w", c.Name, r.Name, atoll.ErrBusy), `remove the mirror first; see "atoll mirror --help"`)
+		case !q.Force:
+			return nil, api.WithHint(fmt.Errorf("%q is copied to remote %q by schedule: %w", c.Name, r.Name, atoll.ErrBusy), "--force ends the schedules too")
+		}
+	}
+	for _, j := range st.RemoteJobs {
+		if j.Remote != r.Name || !j.Active() {
+			continue
+		}
+		if !q.Force {
+			return nil, api.WithHint(fmt.Errorf("task %s uses remote %q: %w", j.ID, r.Name, atoll.ErrBusy), "wait for it, or cancel it with --force")
+		}
+		if _, err := offsite.Cancel(ctx, b.cat, j.ID); err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return nil, err
+		}
+	}
+	return &atollv1.RemoveRemoteResponse{}, b.cat.RemoveRemote(ctx, r.Name)
+}
+
+// ListRemotes implements api.Remotes.
+func (b *Backend) ListRemotes(context.Context, *atollv1.ListRemotesRequest) (*atollv1.ListRemotesResponse, error) {
+	st, now := b.cat.State(), time.Now()
+	out := &atollv1.ListRemotesResponse{Summaries: remoteSummaries(st, now)}
+	for _, name := range slices.Sorted(maps.Keys(st.Remotes)) {
+		m := remoteMessage(st.Remotes[name])
+		m.Scrub = scrubMessage(st, st.Remotes[name])
+		out.Remotes = append(out.Remotes, m)
+	}
+	for key, c := range st.RemoteCopies {
+		state := copyState(key.Remote, c, now)
+		state.Error = c.Error
+		out.Media = append(out.Media, state)
+	}
+	slices.SortFunc(out.Media, func(a, b *atollv1.CopyState) int {
+		return cmp.Or(cmp.Compare(a.Medium, b.Medium), cmp.Compare(a.Remote, b.Remote))
+	})
+	return out, nil
+}
+
+// copyState converts a record to its message. It leaves out the text of an error, which may tell a
+// medium's owner about the store.
+func copyState(remote string, c catalog.RemoteCopy, now time.Time) *atollv1.CopyState {
+	out := &atollv1.CopyState{
+		Medium: c.Name, Kind: string(c.Kind), Remote: remote, Version: c.Last.Version, Keep: c.Keep, Rule: c.Rule,
+		Overdue: c.Overdue(now), Failed: c.Error != "", Trashed: c.Trashed,
+	}
+	out.Damaged, out.DamagedCopies = c.Damage.Newest, int32(c.Damage.Copies)
+	if !c.Last.Time.IsZero() {
+		out.Time, out.Finished = timestamppb.New(c.Last.Time), timestamppb.New(c.Last.Finished)
+	}
+	if c.Interval != 0 {
+		out.Interval = durationpb.New(c.Interval)
+	}
+	return out
+}
+
+// copyStates returns how current the copies of one medium are.
+func copyStates(st *catalog.State, rec catalog.Medium) (out []*atollv1.CopyState) {
+	copies := st.CopiesOf(rec.ID)
+	for _, remote := range slices.Sorted(maps.Keys(copies)) {
+		c := copies[remote]
+		c.Name = rec.Name
+		out = append(out, copyState(remote, c, time.Now()))
+	}
+	return out
+}
+
+// remoteSummaries sums up the copies at each remote, in the order of their names.
+func remoteSummaries(st *catalog.State, now time.Time) (out []*atollv1.RemoteSummary) {
+	// Copies that are expected matter more than those made by command.
+	order := func(a, b catalog.RemoteCopy) int {
+		return cmp.Or(cmp.Compare(min(b.Interval, 1), min(a.Interval, 1)), a.Last.Time.Compare(b.Last.Time), cmp.Compare(a.Name, b.Name))
+	}
+	byRemote := map[string][]catalog.RemoteCopy{}
+	for key, c := range st.RemoteCopies {
+		if !c.Trashed {
+			byRemote[key.Remote] = append(byRemote[key.Remote], c)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(st.Remotes)) {
+		copies := byRemote[name]
+		sum := &atollv1.RemoteSummary{Name: name, Media: int32(len(copies))}
+		for _, c := range copies {
+			if c.Overdue(now) {
+				sum.Overdue++
+			}
+		}
+		if len(copies) > 0 {
+			sum.Oldest = copyState(name, slices.MinFunc(copies, order), now)
+		}
+		out = append(out, sum)
+	}
+	return out
+}
+
+// remoteEvent describes a call of the service of remotes. It returns false for any other call.
+func (b *Backend) remoteEvent(ctx context.Context, c api.Call) (catalog.Event, bool) {
+	about := func(remote, text string) (catalog.Event, bool) {
+		return catalog.Event{Kind: "call", Object: remote, Text: text}, true
+	}
+	if rule, text := ruleEvent(c.Request); text != "" {
+		return about(rule, text)
+	}
+	tasks := len(response[atollv1.RemoteTasks](c).GetTasks())
+	switch q := c.Request.(type) {
+	case *atollv1.AddRemoteRequest:
+		return about(q.Remote.GetName(), "add remote at "+q.Remote.GetAddress())
+	case *atollv1.CopyToRemoteRequest:
+		return about(q.Remote, fmt.Sprintf("start copies to remote: %d", tasks))
+	case *atollv1.RestoreFromRemoteRequest:
+		return about(q.Remote, fmt.Sprintf("start restores from remote: %d", tasks))
+	case *atollv1.VerifyRemoteRequest:
+		return about(q.Remote, c.What)
+	case *atollv1.PruneRemoteRequest:
+		if len(q.Copies) > 0 {
+			return about(q.Remote, "delete copies from remote: "+strings.Join(q.Copies, ", "))
+		}
+		if q.PurgeAfter != nil {
+			return about(q.Remote, "purge what has been deleted for "+atoll.FormatDuration(q.PurgeAfter.AsDuration()))
+		}
+		return about(q.Remote, c.What)
+	case *atollv1.SetRemoteScheduleRequest:
+		if q.Off {
+			return b.mediumEvent(ctx, q.Name, "stop copying {kind} to "+q.Remote), true
+		}
+		return b.mediumEvent(ctx, q.Name, "copy {kind} to "+q.Remote+" by schedule, keeping "+response[atollv1.CopyState](c).GetKeep()), true
+	}
+	return catalog.Event{}, false
+}

@@ -1,0 +1,94 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+const (
+	// A snapshot of a group may take snapshotLimit, and snapshotLimitEach more for each medium.
+	snapshotLimit     = 15 * time.Second
+	snapshotLimitEach = 100 * time.Millisecond
+	// parallelProbes is how many media are tried concurrently after their group has failed.
+	parallelProbes = 16
+)
+
+// SnapshotAvailable makes versions of one instant of those media that can take one, and returns a
+// version or an error for each medium. If media work alone but not together, their versions are of
+// different instants and have no group.
+func (b *Backend) SnapshotAvailable(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error) {
+	take := func(media ...catalog.Medium) ([]*atollv1.Version, error) { return b.snapshot(ctx, media, memo, props) }
+	return snapshotAvailable(media, take, func(probes []*atollv1.Version) {
+		_ = b.unmake(ctx, probes) // A leftover is deleted later, like the other versions with these properties.
+	})
+}
+
+func snapshotAvailable(media []catalog.Medium, take func(...catalog.Medium) ([]*atollv1.Version, error), discard func([]*atollv1.Version)) ([]*atollv1.Version, []error) {
+	versions, errs := make([]*atollv1.Version, len(media)), make([]error, len(media))
+	if len(media) > 1 {
+		if made, err := take(media...); err == nil {
+			return made, errs
+		}
+	}
+	// Only a snapshot shows whether a medium can take one.
+	var probing errgroup.Group
+	probing.SetLimit(parallelProbes)
+	for i, rec := range media {
+		probing.Go(func() error {
+			made, err := take(rec)
+			errs[i] = err
+			if err == nil {
+				versions[i] = made[0]
+			}
+			return nil
+		})
+	}
+	_ = probing.Wait()
+	var available []catalog.Medium
+	var probes []*atollv1.Version
+	for i, v := range versions {
+		if v != nil {
+			available, probes = append(available, media[i]), append(probes, v)
+		}
+	}
+	if len(available) < 2 {
+		return versions, errs
+	}
+	if made, err := take(available...); err == nil {
+		for i := range versions {
+			if versions[i] != nil {
+				versions[i], made = made[0], made[1:]
+			}
+		}
+		discard(probes)
+	}
+	return versions, errs
+}
+
+// snapshot makes versions of exactly these media, at one instant.
+func (b *Backend) snapshot(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, error) {
+	ctx, cancel := context.WithTimeout(ctx, snapshotLimit+time.Duration(len(media))*snapshotLimitEach)
+	defer cancel()
+	q := &atollv1.CreateVersionRequest{Memo: memo, Properties: props}
+	for _, rec := range media {
+		q.Media = append(q.Media, rec.Name)
+	}
+	made, err := b.CreateVersion(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	for i, v := range made.Versions {
+		if v.MediumId != media[i].ID.String() {
+			_ = b.unmake(ctx, made.Versions) // The rename is the error to report.
+			return nil, fmt.Errorf("%q was renamed during its snapshot: %w", v.Medium, atoll.ErrConflict)
+		}
+	}
+	return made.Versions, nil
+}

@@ -1,0 +1,170 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// Authenticate implements api.Users.
+func (b *Backend) Authenticate(ctx context.Context, r *atollv1.AuthenticateRequest) (*atollv1.User, error) {
+	u, err := b.cat.User(ctx, r.Name)
+	if err != nil {
+		return nil, err
+	}
+	if u.Hash == "" {
+		if u.Strict {
+			return nil, api.WithHint(fmt.Errorf("user %q requires a password but has none: %w", u.Name, atoll.ErrDenied), fmt.Sprintf("set one with %q", "atoll user passwd "+u.Name))
+		}
+		return nil, fmt.Errorf("user %q has no password: %w", u.Name, atoll.ErrNotExist)
+	}
+	if err := b.logins.Verify(ctx, u, r.Password); err != nil {
+		return nil, err
+	}
+	return userMessage(u), nil
+}
+
+func userMessage(u catalog.User) *atollv1.User {
+	return &atollv1.User{QuotaBytes: u.Quota, Directory: u.Directory, Name: u.Name, HasPassword: u.Hash != "", Strict: u.Strict, Admin: u.Admin, Viewer: u.Viewer, Created: timestamppb.New(u.Created)}
+}
+
+// CreateUser implements api.Users.
+func (b *Backend) CreateUser(ctx context.Context, r *atollv1.CreateUserRequest) (*atollv1.User, error) {
+	u := catalog.User{Name: r.Name, Strict: r.Strict, Admin: r.Admin, Viewer: r.Viewer, Directory: r.Directory}
+	if err := cmp.Or(checkLoginName(r.Name), b.checkViewer(u)); err != nil {
+		return nil, err
+	}
+	if r.Strict && r.Password == "" {
+		return nil, api.WithHint(fmt.Errorf("user %q: a strict user without a password could never log in: %w", r.Name, atoll.ErrInvalid), "set a password, or omit strict")
+	}
+	var err error
+	if u.Hash, err = b.logins.HashPassword(ctx, r.Name, r.Password); err != nil {
+		return nil, err
+	}
+	if err := b.checkNewUser(ctx, u.Name); err != nil {
+		return nil, err
+	}
+	if err := b.makeUserDirectory(ctx, u); err != nil {
+		return nil, err
+	}
+	u, err = b.cat.CreateUser(ctx, u)
+	if errors.Is(err, atoll.ErrExist) {
+		return nil, api.WithHint(err, fmt.Sprintf("%q changes its password", "atoll user passwd "+r.Name))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return userMessage(u), nil
+}
+
+// checkViewer refuses a viewer who has another role too, or whom older servers would take for a plain user.
+func (b *Backend) checkViewer(u catalog.User) error {
+	if !u.Viewer {
+		return nil
+	}
+	if u.Admin || u.Name == catalog.Root || u.Directory != "" {
+		return fmt.Errorf("user %q: a viewer cannot be an administrator or have a directory: %w", u.Name, atoll.ErrInvalid)
+	}
+	return b.cat.State().RequireLevel(catalog.LevelGrants, "a viewer", atoll.ErrUnsupported)
+}
+
+// checkLoginName refuses a name with which some gateway's clients could not log in. Earlier releases accepted such
+// names, so only new users are checked.
+func checkLoginName(name string) error {
+	why, instead := "", strings.ReplaceAll(strings.TrimSpace(name), ":", ".")
+	switch {
+	case strings.Contains(name, ":"):
+		why = `in HTTP logins and URLs, ":" ends the name`
+	case name != instead:
+		why = "it begins or ends with a space"
+	case name == "default":
+		why, instead = "Redis clients send it when they have no name", "app"
+	default:
+		return nil
+	}
+	return api.WithHint(fmt.Errorf("%q cannot be a user's name: %s: %w", name, why, atoll.ErrInvalid), fmt.Sprintf("choose another, such as %q", cmp.Or(instead, "app")))
+}
+
+// ListUsers implements api.Users.
+func (b *Backend) ListUsers(ctx context.Context, _ *atollv1.ListUsersRequest) (*atollv1.ListUsersResponse, error) {
+	users, err := b.cat.Users(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out := &atollv1.ListUsersResponse{}
+	for _, u := range users {
+		m := userMessage(u)
+		if m.UsedBytes, err = b.used(ctx, u); err != nil {
+			return nil, err
+		}
+		out.Users = append(out.Users, m)
+	}
+	return out, nil
+}
+
+// UpdateUser implements api.Users. An empty password takes the password away.
+func (b *Backend) UpdateUser(ctx context.Context, r *atollv1.UpdateUserRequest) (*atollv1.User, error) {
+	hash, err := b.logins.HashPassword(ctx, r.Name, r.GetPassword())
+	if err != nil {
+		return nil, err
+	}
+	for range maxTries {
+		u, err := b.cat.User(ctx, r.Name)
+		if err != nil {
+			return nil, err
+		}
+		if r.Password != nil {
+			u.Hash = hash
+		}
+		if r.Strict != nil {
+			u.Strict = *r.Strict
+		}
+		if r.Admin != nil {
+			u.Admin = *r.Admin
+		}
+		if err := cmp.Or(checkNotAdmin(u), b.checkViewer(u)); err != nil {
+			return nil, err
+		}
+		if u.Strict && u.Hash == "" {
+			return nil, api.WithHint(fmt.Errorf("user %q: a strict user without a password could never log in: %w", r.Name, atoll.ErrInvalid), "set a password, or omit strict")
+		}
+		u, err = b.cat.UpdateUser(ctx, u)
+		if err == nil {
+			return userMessage(u), nil
+		}
+		if !errors.Is(err, atoll.ErrConflict) && !errors.Is(err, atoll.ErrExist) {
+			return nil, err
+		}
+	}
+	return nil, fmt.Errorf("change user %q: %w", r.Name, atoll.ErrConflict)
+}
+
+// DeleteUser implements api.Users. The user's certificates and access keys are revoked, so that they are not valid for
+// a later user of that name.
+func (b *Backend) DeleteUser(ctx context.Context, r *atollv1.DeleteUserRequest) (*atollv1.DeleteUserResponse, error) {
+	c := catalog.Certificate{User: r.Name}
+	if have, is := b.cat.State().Certificates[c.Subject()]; is && have.Valid() {
+		if _, err := b.cat.RevokeCertificate(ctx, c, have.Expires); err != nil {
+			return nil, err
+		}
+	}
+	if err := b.revokeAccessKeysOf(ctx, r.Name); err != nil {
+		return nil, err
+	}
+	if err := b.withdrawGrantsOf(ctx, r.Name); err != nil {
+		return nil, err
+	}
+	return &atollv1.DeleteUserResponse{}, b.cat.RemoveUser(ctx, r.Name)
+}
+
+// maxTries bounds the attempts to update a record that others change concurrently.
+const maxTries = 16

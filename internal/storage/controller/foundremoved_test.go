@@ -1,0 +1,33 @@
+package controller
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// The only member of a set was drained after the backup, to one node or to two, and no log has noted that.
+func TestRestoreFindsSuccessorsOfRemovedMember(t *testing.T) {
+	st := &catalog.State{
+		Nodes:    map[atoll.NodeID]catalog.Node{1: {ID: 1, State: catalog.NodeRemoved}, 2: {ID: 2}, 3: {ID: 3}},
+		Copysets: map[atoll.CopysetID]catalog.Copyset{1: {ID: 1, Nodes: []atoll.NodeID{1}, Version: 1}},
+	}
+	for _, successors := range []uint32{1, 2} {
+		var segs []FoundSegment
+		for o := range atoll.Ordinal(20) {
+			id := atoll.SegmentID{Medium: 7, Ordinal: o + 1, Copyset: 1}
+			segs = append(segs, FoundSegment{ID: id, Holders: []atoll.NodeID{atoll.NodeID(2 + catalog.SplitHash(id)%successors)}})
+		}
+		parts := FoundSets(st, nil, segs, func(id atoll.NodeID) bool { return id != 1 })
+		if len(parts) == 1 && parts[0].Halves != nil {
+			parts = parts[0].Halves
+		}
+		for _, s := range segs {
+			if !slices.ContainsFunc(parts, func(p FoundSet) bool { return p.Contains(s.ID) && slices.Equal(p.Nodes, s.Holders) }) {
+				t.Fatalf("segment %v is on node %v, but the sets are %+v", s.ID, s.Holders, parts)
+			}
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package controller
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// nodeFault is something that can be wrong with a node. NODE in fix stands for its number.
+type nodeFault struct{ code, one, many, fix string }
+
+var (
+	nodeDown     = nodeFault{"node-down", "is down", "are down", `start its server and mount its disk; if it is lost: "atoll node remove NODE"`}
+	nodeSilent   = nodeFault{"node-silent", "does not answer", "do not answer", `check the disk and the kernel's log, then restart its server; if the disk is bad: "atoll node remove NODE"`}
+	nodeReadOnly = nodeFault{"node-read-only", "is read-only after an I/O error", "are read-only after I/O errors", `mount a new disk, and on its server: "atoll node replace NODE DIR"`}
+	nodeFull     = nodeFault{"node-full", "is full", "are full", fixSpace}
+	nodeDraining = nodeFault{"node-draining", "is draining", "are draining", `"atoll node remove NODE" when it is empty, or "atoll node undrain NODE"`}
+	nodeDamaged  = nodeFault{"scrub-damage", "has damaged replicas that could not be repaired yet", "have damaged replicas that could not be repaired yet",
+		`"atoll verify" repairs what it can and names the media that are affected`}
+)
+
+// nodeProblem describes a fault of one or more nodes. Its fix is for the first of them.
+func nodeProblem(st *catalog.State, f nodeFault, ids ...atoll.NodeID) catalog.Problem {
+	return catalog.Problem{
+		Code: f.code, Severity: degraded, Text: nodeNames(st, ids...) + " " + plural(len(ids), f.one, f.many), Fix: strings.ReplaceAll(f.fix, "NODE", ids[0].String()),
+	}
+}
+
+// nodeNames names nodes by their numbers, which commands take, and by their disks.
+func nodeNames(st *catalog.State, ids ...atoll.NodeID) string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = fmt.Sprintf("%v (%s)", id, diskOf(st.Nodes[id]))
+	}
+	return plural(len(ids), "node ", "nodes ") + listNames(names)
+}
+
+// diskOf says where a node is. Servers of older releases record only the host.
+func diskOf(n catalog.Node) string {
+	if n.Path == "" {
+		return n.Host
+	}
+	return "disk " + n.Path + " on " + n.Host
+}
+
+// listNames joins a few names as a sentence does, and counts the rest.
+func listNames(names []string) string {
+	const most = 4
+	switch n := len(names); {
+	case n < 2:
+		return strings.Join(names, "")
+	case n > most:
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most-1], ", "), n-most+1)
+	default:
+		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
+	}
+}

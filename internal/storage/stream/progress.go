@@ -1,0 +1,180 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/storage/wire"
+)
+
+// This file tells slow nodes from failed ones (W6). A node has failed if it has refused a request, or has stalled: it
+// has completed no append of any writer of this process for the replica timeout, while one waited.
+
+// DefaultReplicaTimeout is how long a node may make no progress before writes go on with a replica fewer.
+const DefaultReplicaTimeout = 5 * time.Second
+
+// never is a time long before any clock of this package began.
+const never = -1000 * time.Hour
+
+var (
+	errStalled       = fmt.Errorf("no progress: %w", atoll.ErrTimeout)
+	errServerStalled = fmt.Errorf("its server makes %w", errStalled)
+)
+
+// isDelay reports whether an error leaves open that the node works, and is only slow or busy.
+func isDelay(err error) bool {
+	if errors.Is(err, errStalled) {
+		return false
+	}
+	return errors.Is(err, atoll.ErrTimeout) || errors.Is(err, atoll.ErrBusy) || errors.Is(err, wire.ErrInterrupted)
+}
+
+// progress records what one node has done for the writers of this process.
+type progress struct {
+	last     atomic.Int64 // The node last completed an append at this time of Nodes.now.
+	unproven atomic.Bool  // The node has refused or stalled since then.
+	failed   atomic.Bool  // The node has not even created a segment since that.
+}
+
+func (p *progress) completed(now time.Duration) {
+	p.last.Store(int64(now))
+	p.setFailed(false)
+}
+
+func (p *progress) setFailed(failed bool) {
+	p.unproven.Store(failed)
+	p.failed.Store(failed)
+}
+
+func (n *Nodes) now() time.Duration { return time.Since(n.epoch) }
+
+func (n *Nodes) progressOf(id atoll.NodeID) *progress {
+	p, ok := n.progress.Load(id)
+	if !ok {
+		fresh := new(progress)
+		fresh.completed(never)
+		p, _ = n.progress.LoadOrStore(id, fresh)
+	}
+	return p.(*progress)
+}
+
+func (n *Nodes) silence(id atoll.NodeID) time.Duration {
+	return n.now() - time.Duration(n.progressOf(id).last.Load())
+}
+
+func (n *Nodes) replicaTimeout() time.Duration {
+	if n.timeout == nil {
+		return DefaultReplicaTimeout
+	}
+	return cmp.Or(n.timeout(), DefaultReplicaTimeout)
+}
+
+// down reports whether a node is down in the catalog and has shown no sign of life lately. A server whose processors
+// or metadata disk are busy can lose its lease while its nodes work.
+func (n *Nodes) down(rec catalog.Node) bool {
+	return !rec.Up && (n.progressOf(rec.ID).failed.Load() || n.silence(rec.ID) >= n.replicaTimeout())
+}
+
+// stalled reports whether a node has stalled and has not been heard of since.
+func (n *Nodes) stalled(rec catalog.Node) bool {
+	return n.progressOf(rec.ID).failed.Load() && n.stallsAppends(rec)
+}
+
+// stallsAppends reports whether a node has stalled and has completed no append since. That knowledge expires, because
+// a node that nobody asks cannot show that it has recovered.
+func (n *Nodes) stallsAppends(rec catalog.Node) bool {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	s := n.mu.suspects[rec.ID]
+	if s == nil || !s.stalled || s.process != rec.Process {
+		return false
+	}
+	current := rec.Report.Silent || time.Since(s.until) < maxSuspicion
+	return current && n.progressOf(rec.ID).unproven.Load()
+}
+
+// failed reports whether a suspected node has refused or stalled.
+func (n *Nodes) failed(rec catalog.Node) bool {
+	n.mu.RLock()
+	s := n.mu.suspects[rec.ID]
+	refused := s != nil && s.refused
+	n.mu.RUnlock()
+	return refused || n.stalled(rec)
+}
+
+// suspectServer suspects a node, and all nodes of its server that have made no progress either.
+func (n *Nodes) suspectServer(id atoll.NodeID, err error) {
+	n.Suspect(id, err)
+	for _, other := range slices.Sorted(maps.Keys(n.State().Nodes)) {
+		if n.siblings(id, other) && n.silence(other) >= n.replicaTimeout() {
+			n.Suspect(other, err)
+		}
+	}
+}
+
+func (n *Nodes) siblings(a, b atoll.NodeID) bool {
+	nodes := n.State().Nodes
+	return a != b && nodes[a].Addr != "" && nodes[a].Addr == nodes[b].Addr
+}
+
+// givesWayFor reports whether this server's probes do not reach a node, and it is handing its media to a better
+// connected server. A wait for that node would turn the handover into a crash.
+func (n *Nodes) givesWayFor(rec catalog.Node) bool {
+	return !n.reaches(rec) && n.State().Links().Outranked(n.self())
+}
+
+// cutOff reports whether a node's server has lost its links to this one and to most others, and the node has completed
+// no append for the replica timeout. A successor to that server has waited as long already, for the takeover.
+func (n *Nodes) cutOff(rec catalog.Node) bool {
+	return !n.reaches(rec) && n.silence(rec.ID) >= n.replicaTimeout() && n.State().Links().CutOff(rec.Process)
+}
+
+// reaches reports whether this server's probes reach a node. Without probes they do.
+func (n *Nodes) reaches(rec catalog.Node) bool {
+	if n.self == nil {
+		return true
+	}
+	self := n.State().Processes[n.self()]
+	return self.Reaches(rec.Addr)
+}
+
+// WriteTimeout returns how long a write may go without progress. It allows for the wait for a stalled node.
+func (n *Nodes) WriteTimeout() time.Duration { return n.allowForStall(atoll.RequestTimeout) }
+
+// allowForStall lengthens a limit by what the replica timeout exceeds its default.
+func (n *Nodes) allowForStall(limit time.Duration) time.Duration {
+	return limit + max(n.replicaTimeout()-DefaultReplicaTimeout, 0)
+}
+
+// untilIdle returns a context that ends once it is older than limit, and idle returns limit or more.
+func untilIdle(ctx context.Context, limit time.Duration, idle func() time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		defer cancel()
+		for left := limit; left > 0 && retry.Sleep(ctx, left) == nil; {
+			left = limit - idle()
+		}
+	}()
+	return ctx, func() {
+		cancel()
+		<-ended
+	}
+}
+
+// WhileWriting returns a context that ends once no writer has had a batch acknowledged for limit. It always allows for
+// the wait for a stalled node.
+func (n *Nodes) WhileWriting(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	limit = n.allowForStall(limit)
+	return untilIdle(ctx, limit, func() time.Duration { return n.now() - time.Duration(n.acknowledged.Load()) })
+}

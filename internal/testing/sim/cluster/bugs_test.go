@@ -1,0 +1,89 @@
+package cluster
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
+)
+
+// knownBugs undo fixes in the product. In a patch, BUG stands for whether its bug is switched on.
+var knownBugs = []struct {
+	name    string
+	patches []patch
+}{
+	{"dead-disk-stays", []patch{{"internal/server/maintenance/worker.go", "w.shed, w.reassign,", "w.shed, func(ctx context.Context) { if !BUG { w.reassign(ctx) } },"}}},
+	{"repair-deadlock", []patch{{"internal/storage/controller/repair.go", "return !set.Leaving(id) && !readable(", "return !BUG && !set.Leaving(id) && !readable("}}},
+	{"clone-redundancy", []patch{{"internal/server/health/clones.go", "(weakest string) {", "(weakest string) { if BUG { return }"}}},
+	{"status-misses-loss", []patch{{"internal/medium/volume/read.go", "if v.opts.OnDamage != nil {", "if !BUG && v.opts.OnDamage != nil {"}}},
+	{"footer-needs-space", []patch{{"internal/storage/stream/recover.go", "if extendErrs[k] != nil {", "if BUG && err != nil { r.core.failed(i, errors.New(err.Error())) } else if extendErrs[k] != nil {"}}},
+	{"unopened-handle", []patch{
+		{"internal/primary/mediaset/set.go", "func usableOf(", "func (v *Set) All() []*Handle { if BUG { return slices.Collect(maps.Values(v.mu.open)) }; return v.Handles() }\nfunc usableOf("},
+		{"internal/server/service/backend.go", "range b.volumes.Handles() {\n\t\tg.open", "range b.volumes.All() {\n\t\tg.open"},
+		{"internal/server/service/backend.go", "o := g.open[r.ID]; o != nil {", "o := g.open[r.ID]; o != nil && b.volumes.IsPrimary(r.ID) {"},
+	}},
+	{"absent-replica", []patch{{"internal/storage/stream/core_recover.go", "&& r.tentative ||", "&& r.tentative && !BUG ||"}}},
+	{"early-answer", []patch{{"internal/storage/stream/core_writer.go", "!(c.cfg.bugs.AckBeforeDurable &&", "!(BUG &&"}}},
+	{"no-flush", []patch{{"internal/storage/node/commit.go", "r.base.Bytes(), !r.loose)", "r.base.Bytes(), !r.loose && !BUG)"}}},
+	{"no-fence", []patch{
+		{"internal/storage/node/tail.go", "case request < l.fence:", "case request < l.fence && !BUG:"},
+		{"internal/storage/node/tail.go", "case l.sealed:", "case l.sealed && !BUG:"},
+	}},
+	{"shortest-replica", []patch{{"internal/storage/stream/core_recover.go", "if r.bugs.Shortest {", "if BUG {"}}},
+	{"silent-replica", []patch{{"internal/storage/stream/core_recover.go", "|| r.bugs.DropSilent {", "|| BUG {"}}},
+	{"reused-key-stream", []patch{{"internal/base/crypt/cipher.go", "(c [aes.BlockSize]byte) {", "(c [aes.BlockSize]byte) { if BUG { s.Salt, s.Ordinal = 0, 0 }"}}},
+	{"unrevoked-lease", []patch{{"internal/gateway/fuse/readleases.go", "if s.invalidateLease(ctx, l) {", "if BUG || s.invalidateLease(ctx, l) {"}}},
+	{"full-head", []patch{
+		{"internal/medium/head.go", "if lane == catalog.Shards && len(h.Sealed)", "if (BUG || lane == catalog.Shards) && len(h.Sealed)"},
+		{"internal/medium/outage.go", "if len(h.Dropped) < 2*manifestAfter {", "if BUG || len(h.Dropped) < 2*manifestAfter {"},
+	}},
+}
+
+// bugPatches puts all known bugs into one program, whose environment switches one on.
+func bugPatches() (all []patch) {
+	for _, bug := range knownBugs {
+		for _, p := range bug.patches {
+			if strings.Contains(p.new, "BUG") {
+				alias := fmt.Sprint("os", len(all))
+				p.new = strings.ReplaceAll(p.new, "BUG", fmt.Sprintf(`(%s.Getenv("ATOLL_SIM_BUG") == %q)`, alias, bug.name))
+				all = append(all, patch{p.file, "\nimport (", "\nimport (" + alias + ` "os";`})
+			}
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+func TestBugPatchesFit(t *testing.T) {
+	clienttest.Succeeds(t)(writeOverlay(t.TempDir(), projectRoot, bugPatches()))
+}
+
+// TestFindsKnownBugs searches for each known bug. A seed counts if it passes without the bug.
+func TestFindsKnownBugs(t *testing.T) {
+	if os.Getenv("SIM_BUGS") == "" {
+		tiertest.Separate(t, "make simulate-bugs")
+	}
+	const maxSeeds = 1000
+	fixed := program{path: build(t, bugPatches()...)}
+	for _, bug := range knownBugs {
+		t.Run(bug.name, func(t *testing.T) {
+			found := false
+			seeds := func(yield func(uint64) bool) {
+				for seed := uint64(1); seed <= maxSeeds && !found && yield(seed); seed++ {
+				}
+			}
+			program{fixed.path, bug.name}.runAll(seeds, func(o outcome) {
+				if o.finding != "" && fixed.run(o.seed).finding == "" {
+					found = true
+					t.Logf("seed %d: %s", o.seed, o.finding)
+				}
+			})
+			if !found {
+				t.Errorf("%d seeds do not find it", maxSeeds)
+			}
+		})
+	}
+}

@@ -1,0 +1,155 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/medium/locate"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+)
+
+// plan is what a seed draws before its cluster starts.
+type plan struct {
+	kinds        []*kind
+	actions      []action
+	faults       []fault
+	longestFault time.Duration
+	// recovery is how long a cluster without faults may need to become healthy, or to free space.
+	recovery time.Duration
+	scrubs   bool // A scrub is due within that time.
+	flapping bool // Links flap during storms.
+
+	etcdDelay       time.Duration
+	checkpointBytes int64
+	manifestAfter   int
+	chainBlocks     int
+	minReplicaRead  int
+}
+
+const keyFile = workDir + "/cluster.key"
+
+func (w *world) drawPlan() {
+	w.plan = plan{
+		kinds: subset(w, kinds), actions: subset(w, actions), faults: subset(w, subset(w, faults)), longestFault: time.Minute,
+		etcdDelay: w.between(time.Millisecond/2, 10*time.Millisecond), checkpointBytes: pick[int64](w, 256<<10, 2<<20, 1<<30),
+		manifestAfter: []int{4, 8, 32}[w.seed%3], chainBlocks: []int{64, 2, 8, 2}[w.seed%4], flapping: w.seed%4 >= 2,
+		minReplicaRead: []int{locate.MinBytes, 1, 1, 8 << 10}[w.seed%4],
+	}
+	if w.oneIn(5) {
+		w.plan.longestFault = pick(w, 15*time.Minute, 15*time.Minute, 15*time.Minute, 3*time.Hour)
+	}
+	mbits := pick[int64](w, 100, 1000, 1000, 10000)
+	w.net.SetBandwidth(mbits * 1e6 / 8)
+	w.logf("links of %d Mbit/s, etcd within %v, checkpoints after %d bytes, manifests after %d segments, chains from %d blocks",
+		mbits, w.plan.etcdDelay, w.plan.checkpointBytes, w.plan.manifestAfter, w.plan.chainBlocks)
+	w.logf("replica reads from %d bytes", w.plan.minReplicaRead)
+}
+
+// drawSettings returns the flags of all servers. Most seeds shorten the long waits, which cost real time too.
+func (w *world) drawSettings() (flags []string) {
+	w.plan.recovery = 20 * time.Minute
+	if !w.oneIn(4) {
+		w.plan.recovery, w.plan.scrubs = 8*time.Minute, true
+		flags = []string{"--repair-after", "30s", "--evict-after", "20s", "--scrub-every", "2m", "--spare", pick(w, "0", "1")}
+	}
+	if w.oneIn(3) {
+		w.addKey()
+		flags = append(flags, "--key-file", keyFile)
+	}
+	w.logf("settings: %v", flags)
+	return flags
+}
+
+func (w *world) addKey() {
+	w.keys = slices.Insert(w.keys, 0, fmt.Sprint("key", w.nextID()))
+	clienttest.WriteKeys(w.t, keyFile, w.keys...)
+}
+
+func (w *world) startCluster() {
+	w.etcd = w.newEtcd()
+	settings, models := w.drawSettings(), subset(w, []diskModel{ssd, hdd})
+	servers := pick(w, 1, 2, 2, 3, 3, 3, 3, 4, 4, 5, 6)
+	for i := range servers {
+		name := fmt.Sprint("h", i+1)
+		m := &machine{w: w, name: name, roles: "controller,node,gateway", net: w.net.Node(name), data: workDir + "/" + name, flags: slices.Clone(settings)}
+		w.must("create the data directory", os.Mkdir(m.data, 0o700))
+		if i > 1 && w.oneIn(4) {
+			m.roles = pick(w, "controller", "gateway", "node")
+		}
+		w.logf("server %s: %s", name, m.roles)
+		for n := 1 + w.rng.IntN(max(2, 5-servers)); n > 0 && strings.Contains(m.roles, "node"); n-- {
+			m.flags = append(m.flags, "--disk", m.addDisk(pick(w, models...)).path)
+		}
+		if i > 0 {
+			m.flags = append(m.flags, "--join", "h1:7400", "--token", clienttest.Token(w.t, w.machines[0].process.server, 0))
+		}
+		w.machines = append(w.machines, m)
+		m.boot()
+		w.within(time.Minute, "the first start", w.allServe)
+	}
+	key, err := call(w, w.api().S3.CreateAccessKey, &atollv1.CreateAccessKeyRequest{})
+	w.must("create an access key", err)
+	w.s3Key, w.s3Secret = key.Key.Id, key.Secret
+}
+
+func (w *world) gateways() []*machine {
+	return filter(w.machines, func(m *machine) bool { return strings.Contains(m.roles, "gateway") })
+}
+
+func (w *world) disks() (all []*disk) {
+	for _, m := range w.machines {
+		all = append(all, m.disks...)
+	}
+	return all
+}
+
+// hosts counts the machines with disks.
+func (w *world) hosts() int {
+	return len(filter(w.machines, func(m *machine) bool { return len(m.disks) > 0 }))
+}
+
+// drawRedundancy returns one for which the cluster has enough failure domains.
+func (w *world) drawRedundancy() string {
+	domains := w.hosts()
+	if domains == 1 {
+		domains = len(w.disks())
+	}
+	byDomains := [][]string{{"replicas=1"}, {"replicas=2", "replicas=2"}, {"replicas=3", "replicas=3", "ec=2+1"}, {"ec=2+2"}, {"ec=3+2"}}
+	return pick(w, slices.Concat(byDomains[:min(domains, len(byDomains))]...)...)
+}
+
+func (w *world) createMedium() (*medium, error) {
+	k := pick(w, w.plan.kinds...)
+	if k == volatile && w.lastID%2 == 0 {
+		k = guest
+	}
+	name, redundancy := fmt.Sprint(k.name, w.nextID()), w.drawRedundancy()
+	var err error
+	switch k {
+	case bucket:
+		ctx, cancel := context.WithTimeout(w.ctx, requestLimit)
+		defer cancel()
+		c, _ := dialS3(ctx, pick(w, w.gateways()...), name)
+		defer c.Close()
+		if _, err = c.(s3Connection).do(ctx, http.MethodPut, "", nil); err == nil {
+			_, err = call(w, w.api().Volumes.SetRedundancy, &atollv1.SetRedundancyRequest{Name: name, Redundancy: redundancy})
+		}
+	case database:
+		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Redundancy: redundancy})
+	case fileSystem:
+		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, Kind: "fs", Redundancy: redundancy})
+	default:
+		_, err = call(w, w.api().Volumes.CreateVolume, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 8 << 20, Cache: k.name, Redundancy: redundancy})
+	}
+	if err != nil {
+		return nil, err
+	}
+	w.covered(k.name)
+	return w.addMedium(k, name, nil), nil
+}
