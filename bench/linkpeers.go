@@ -52,7 +52,7 @@ func (b *versionsBench) linkPeers(ctx context.Context, w *rig.World) error {
 		}
 		l.SetFast(false)
 		slices.SortFunc(p.trials, func(a, b trial) int { return cmp.Compare(a.what, b.what) })
-		return b.interleave(ctx, l, p.trials)
+		return b.interleave(ctx, &l.Cluster, p.trials)
 	})
 }
 

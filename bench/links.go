@@ -81,9 +81,9 @@ func mountOn(ctx context.Context, s *rig.Server, medium string) (dir string, err
 // rigBucket is the bucket s3Bucket of a store in the rig.
 type rigBucket struct{ addr, key, secret string }
 
-// curl makes a request for an object from a host. A range such as [1-9] in the name makes several.
+// curl makes a request for an object from a host.
 func (b rigBucket) curl(at *rig.Server, object string, args ...string) error {
-	common := []string{"-q", "-fsS", "--fail-early", "--noproxy", "*", "--speed-time", "120", "-o", os.DevNull,
+	common := []string{"-q", "-fsS", "--noproxy", "*", "--speed-time", "120", "-o", os.DevNull,
 		"--aws-sigv4", "aws:amz:" + s3Region + ":s3", "-u", b.key + ":" + b.secret, "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD",
 		"http://" + b.addr + "/" + s3Bucket + "/" + object}
 	return at.Run("", "curl", append(common, args...)...)
@@ -98,19 +98,18 @@ type trial struct {
 
 // interleave runs all trials in each round, each on an idle cluster. It tells how busy the cores were, since a figure
 // says nothing about the links if they were the limit.
-func (b *versionsBench) interleave(ctx context.Context, l *linked, trials []trial) error {
+func (b *versionsBench) interleave(ctx context.Context, c *rig.Cluster, trials []trial) error {
 	for round := range b.rounds {
 		for _, t := range trials {
 			if !b.trialNames.MatchString(t.what) {
 				continue
 			}
-			if err := l.Idle(ctx); err != nil {
+			if err := c.Idle(ctx); err != nil {
 				return err
 			}
 			idleBefore, allBefore := machineTicks()
 			var value float64
-			flushes := l.Disks[1].Flushes.Load()
-			counts, err := l.Count(func() (err error) {
+			counts, err := c.Count(func() (err error) {
 				value, err = t.measure()
 				return err
 			})
@@ -119,8 +118,8 @@ func (b *versionsBench) interleave(ctx context.Context, l *linked, trials []tria
 			}
 			idle, all := machineTicks()
 			b.tell("round %d  %-28s %6s %s", round+1, t.what, number(value), t.unit)
-			b.tell("  cores %.0f %% idle; MB sent %d, written %d, read %d; a disk's flushes %d", 100*(idle-idleBefore)/(all-allBefore),
-				counts.Network/1e6, counts.DiskWritten/1e6, counts.DiskRead/1e6, l.Disks[1].Flushes.Load()-flushes)
+			b.tell("  cores %.0f %% idle; MB sent %d, written %d, read %d; %d flushes", 100*(idle-idleBefore)/(all-allBefore),
+				counts.Network/1e6, counts.DiskWritten/1e6, counts.DiskRead/1e6, counts.Flushes)
 			b.table.add(t.what, t.unit, t.goal, value)
 		}
 	}

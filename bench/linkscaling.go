@@ -34,12 +34,16 @@ func (b *versionsBench) sixServers(ctx context.Context, w *rig.World) error {
 		return err
 	}
 	var ofThree float64
-	return b.interleave(ctx, six, []trial{
+	both := &rig.Cluster{Servers: slices.Concat(three.Servers, six.Servers), Disks: slices.Concat(three.Disks, six.Disks)}
+	return b.interleave(ctx, both, []trial{
 		{"three servers write", "links", goal{}, func() (_ float64, err error) {
 			ofThree, err = three.writeVolumes(ctx, 2*b.second)
 			return ofThree, err
 		}},
 		{"six servers write", "of three", goal{least: 1.9}, func() (float64, error) {
+			if ofThree == 0 {
+				return 0, errors.New("-figures must also choose the writes of three servers")
+			}
 			ofSix, err := six.writeVolumes(ctx, 2*b.second)
 			return ofSix / ofThree, err
 		}},
@@ -84,7 +88,7 @@ func (l *linked) fillBucket(ctx context.Context) error {
 }
 
 // everywhere runs work of so many bytes at all servers concurrently, and returns the total speed in links until the
-// last has finished. Each server gets another object in each call, so that it has not cached it.
+// last has finished. Each server gets another object in each call; the disks' bytes show whether a cache served it.
 func (l *linked) everywhere(each int64, work func(s *rig.Server, object string) error) (float64, error) {
 	l.calls++
 	return l.links(each*int64(len(l.Servers)), func() error {

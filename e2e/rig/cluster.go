@@ -107,8 +107,8 @@ func (c *Cluster) Idle(ctx context.Context) error {
 	return err
 }
 
-// Counts are the bytes of all links and disks.
-type Counts struct{ Network, DiskRead, DiskWritten int64 }
+// Counts are the bytes of all links and disks, and the disks' flushes.
+type Counts struct{ Network, DiskRead, DiskWritten, Flushes int64 }
 
 // Count returns what links and disks carry while fn runs.
 func (c *Cluster) Count(fn func() error) (Counts, error) {
@@ -122,6 +122,7 @@ func (c *Cluster) Count(fn func() error) (Counts, error) {
 			n.Network += sign * received
 			n.DiskRead += sign * c.Disks[i].ReadBytes.Load()
 			n.DiskWritten += sign * c.Disks[i].WrittenBytes.Load()
+			n.Flushes += sign * c.Disks[i].Flushes.Load()
 		}
 		return nil
 	}
