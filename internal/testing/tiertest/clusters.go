@@ -28,6 +28,9 @@ var runSlots = &slots{dir: os.Getenv(SlotsVariable)}
 
 // Cluster waits until the run has a free slot for a test that starts servers, and keeps it until the test ends.
 // A test's further clusters and its subtests share that slot. Call it after t.Parallel.
+//
+// The directories of t.TempDir are then removed only after the servers have stopped. Those of a subtest are
+// removed earlier, so a directory that a server keeps writing to, such as a remote, must come from t itself.
 func Cluster(t testing.TB) {
 	t.Helper()
 	runSlots.hold(t, runSlots.holderOf(t.Name()))
@@ -66,6 +69,7 @@ func (s *slots) holderOf(name string) string {
 
 func (s *slots) hold(t testing.TB, name string) {
 	t.Helper()
+	t.TempDir() // Only the first call registers a removal, and cleanups run in reverse order.
 	if s.dir == "" {
 		return
 	}

@@ -42,6 +42,18 @@ func TestSeedRepeats(t *testing.T) {
 	}
 }
 
+func TestTempDirOutlivesServers(t *testing.T) {
+	var dir string
+	new(slots).hold(t, t.Name())
+	t.Cleanup(func() { // A server stops here.
+		err := os.WriteFile(dir+"/last", nil, 0o600)
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	dir = t.TempDir()
+}
+
 func TestSlots(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"/slot.1", "/slot.2"} {

@@ -26,7 +26,8 @@ func TestBucketsAreFileSystems(t *testing.T) {
 	t.Parallel()
 	east := startWithDisks(t, 3)
 	west := startCluster(t, "--key-file", clienttest.WriteKeys(t, filepath.Join(t.TempDir(), "key"), "one"))
-	t.Run("restored copy", func(t *testing.T) { east.restoreIn(t, west) })
+	vaultDir := t.TempDir() // Both clusters write to it until they stop.
+	t.Run("restored copy", func(t *testing.T) { east.restoreIn(t, west, vaultDir) })
 	t.Run("mirror", func(t *testing.T) { east.mirrorIn(t, west) })
 	t.Run("promoted mirror", func(t *testing.T) { east.promoteIn(t, west) })
 	t.Run("erasure coding", east.erasureCoded)
@@ -77,10 +78,10 @@ func (b client) putSamples() (wantIn func(client)) {
 	}
 }
 
-func (c *cluster) restoreIn(t *testing.T, other *cluster) {
+func (c *cluster) restoreIn(t *testing.T, other *cluster, vaultDir string) {
 	b, ok := c.bucket(t, "copied"), clienttest.Succeeds(t)
 	wantSamples := b.putSamples()
-	vault := &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}
+	vault := &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: vaultDir, Unencrypted: true}}
 	ok(c.root.Remotes.AddRemote(t.Context(), vault))
 	awaitTask(t, c.root)(c.root.Remotes.CopyToRemote(t.Context(), &atollv1.CopyToRemoteRequest{Remote: "vault", Media: []string{b.bucket}}))
 	ok(other.root.Remotes.AddRemote(t.Context(), vault))
