@@ -88,7 +88,7 @@ func TestReplaceAuthority(t *testing.T) {
 	// credential names the new one.
 	cfg := third.cfg
 	mustStop(t, third)
-	third, err := Start(t.Context(), cfg, Options{Log: testLog(t), Version: "test"})
+	third, err := tryStart(t, cfg, Options{})
 	if err != nil {
 		t.Fatalf("start again: %v", err)
 	}
@@ -156,7 +156,7 @@ func TestAuthorityWaits(t *testing.T) {
 	if _, waits := a.Step(first.cat.State(), time.Now()); a.Former.Hash != old || !slices.Contains(waits, second.home.ID()) {
 		t.Errorf("%+v waits for %v", a, waits)
 	}
-	again, err := Start(t.Context(), second.cfg, Options{Log: testLog(t), Version: "test"})
+	again, err := tryStart(t, second.cfg, Options{})
 	if err != nil {
 		t.Fatalf("start a server that was away: %v", err)
 	}

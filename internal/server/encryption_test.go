@@ -30,7 +30,7 @@ import (
 func refusedKey(t *testing.T, cfg Config, source crypt.Source, needed string) {
 	t.Helper()
 	cfg.Key = source
-	s, err := Start(t.Context(), &cfg, Options{Log: testLog(t), Version: "test"})
+	s, err := tryStart(t, &cfg, Options{})
 	if err == nil {
 		mustStop(t, s)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -47,6 +48,8 @@ func tryStart(t *testing.T, cfg *Config, o Options) (*Server, error) {
 	if virtualtest.Active() {
 		m := virtualtest.MachineFor(cfg.Data, cfg.Listen, cfg.Join)
 		cfg.Etcd, o.Machine = m.Etcd, Machine{Net: m.Net, NewPoller: m.NewPoller, Disks: m.Disks, Store: cmp.Or(o.Machine.Store, m.Store)}
+	} else if err := hosttest.AwaitForks(); err != nil {
+		return nil, err
 	}
 	return Start(t.Context(), cfg, o)
 }

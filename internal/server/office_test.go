@@ -89,7 +89,7 @@ func TestControllersComeAndGo(t *testing.T) {
 	addr, cfg := first.cfg.Listen, first.cfg
 	export.Release(dev)
 	mustStop(t, first)
-	if first, err = Start(t.Context(), cfg, Options{Log: testLog(t), Version: "test"}); err != nil {
+	if first, err = tryStart(t, cfg, Options{}); err != nil {
 		t.Fatalf("start %s again: %v", addr, err)
 	}
 	defer mustStop(t, first)
@@ -124,7 +124,7 @@ func TestDismissed(t *testing.T) {
 	if _, err := client(t, first).Members.RemoveController(t.Context(), &atollv1.RemoveControllerRequest{Server: id}); err != nil {
 		t.Fatal(err)
 	}
-	again, err := Start(t.Context(), third.cfg, Options{Log: testLog(t), Version: "test"})
+	again, err := tryStart(t, third.cfg, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

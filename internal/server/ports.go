@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"syscall"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/cluster/listen"
@@ -16,6 +17,8 @@ func (s *Server) checkPorts(context.Context, context.Context) error {
 	if s.home.Controls(s.self) && len(s.cfg.Etcd) == 0 && !s.opts.Demo {
 		addrs = append(addrs, listen.PortAfter(s.cfg.Listen, 2))
 	}
+	syscall.ForkLock.RLock() // A child that is forked during a probe would keep the port busy.
+	defer syscall.ForkLock.RUnlock()
 	for _, addr := range addrs {
 		l, err := s.self.Net.Listen(addr)
 		if err == nil {

@@ -3,6 +3,7 @@ package servertest
 import (
 	"testing"
 
+	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/server"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -28,6 +29,8 @@ func Start(t *testing.T, cfg *server.Config, o server.Options) *server.Server {
 	if virtualtest.Active() {
 		m := virtualtest.MachineFor(cfg.Data, cfg.Listen, cfg.Join)
 		cfg.Etcd, o.Machine = m.Etcd, server.Machine{Net: m.Net, NewPoller: m.NewPoller, Disks: m.Disks, Store: m.Store}
+	} else {
+		clienttest.NoError(t, hosttest.AwaitForks())
 	}
 	s, err := server.Start(t.Context(), cfg, o)
 	clienttest.NoError(t, err)

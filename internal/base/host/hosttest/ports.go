@@ -59,6 +59,8 @@ func guard(port int) bool {
 // free reports whether nobody listens on any of n ports. A block that is taken
 // keeps its guard: it is not tried again.
 func free(base, n int) bool {
+	syscall.ForkLock.RLock() // A forked child would keep the port busy.
+	defer syscall.ForkLock.RUnlock()
 	for p := base; p < base+n; p++ {
 		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", p))
 		if err != nil {
