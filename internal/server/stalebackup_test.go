@@ -159,6 +159,42 @@ func testBackupOlderThanEverything(t *testing.T) {
 	}
 }
 
+func TestFenceOutlastsOldBackup(t *testing.T) {
+	t.Parallel()
+	virtualtest.Run(t, testFenceOutlastsOldBackup)
+}
+
+func testFenceOutlastsOldBackup(t *testing.T) {
+	r, ctx, ok := newRefillable(t), t.Context(), clienttest.Succeeds(t)
+	cfg := r.config(3)
+	s := r.start(cfg)
+	want := map[string][]string{"fenced": nil, "taken": {"new"}, "kept": {"old"}}
+	for name := range want {
+		ok(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20}))
+		ok(s.control.AttachVolume(ctx, &atollv1.AttachVolumeRequest{Name: name, Id: strings.Repeat("1", 32), Host: "old"}))
+	}
+	backup := backUp(t, s)
+	ok(s.control.FenceVolume(ctx, &atollv1.FenceVolumeRequest{Name: "fenced"}))
+	ok(s.control.AttachVolume(ctx, &atollv1.AttachVolumeRequest{Name: "taken", Id: strings.Repeat("2", 32), Host: "new", Force: true}))
+	mustStop(t, s)
+
+	r.refill(backup)
+	s = r.start(cfg)
+	defer mustStop(t, s)
+	awaitReconciled(t, s)
+	for name := range want {
+		rec, err := s.cat.MediumByName(ctx, name)
+		clienttest.NoError(t, err)
+		var hosts []string
+		for _, a := range export.Attachments(rec) {
+			hosts = append(hosts, a.Host)
+		}
+		if !slices.Equal(hosts, want[name]) {
+			t.Errorf("%s is attached on %v, want %v", name, hosts, want[name])
+		}
+	}
+}
+
 // drainFirstNodes moves everything off the nodes 1 to 3, which stay in the cluster.
 func drainFirstNodes(t *testing.T, s *Server) {
 	t.Helper()

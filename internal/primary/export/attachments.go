@@ -27,6 +27,9 @@ import (
 // maxAttachments bounds the number of a volume's attachments.
 const maxAttachments = 64
 
+// noteTimeout bounds how long a fence waits for the volume's log. It must succeed without the nodes too.
+const noteTimeout = 3 * time.Second
+
 // Attachment is a writable block device of a volume.
 type Attachment struct {
 	ID   atoll.UUID `json:"id"`
@@ -186,6 +189,17 @@ func (v *Volume) storeAttachments(ctx context.Context, change func([]Attachment)
 	return v.endFenced(ctx, stored)
 }
 
+// logFence repeats the record in the volume's log, so that an older metadata backup does not bring
+// fenced attachments back.
+func (v *Volume) logFence(ctx context.Context, fenced []Attachment) {
+	if len(fenced) == 0 || v.handle.Medium().BelowMinimum() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
+	defer cancel()
+	v.handle.Medium().NoteRecord(ctx)
+}
+
 // Attach records an attachment and returns those that it has fenced. It returns ErrBusy if the volume
 // has another and either, or the volume, is exclusive, unless force is set. It replaces the one in the same slot,
 // whose helper must have died even if its connection lingers after a reboot.
@@ -221,6 +235,7 @@ func (v *Volume) Attach(ctx context.Context, a Attachment, force bool) (fenced [
 	if err != nil {
 		return nil, err
 	}
+	v.logFence(ctx, fenced)
 	return fenced, nil
 }
 
@@ -240,6 +255,9 @@ func (v *Volume) fence(ctx context.Context, id atoll.UUID) (fenced []Attachment,
 		kept, fenced = splitAttachments(list, id)
 		return kept
 	})
+	if err == nil {
+		v.logFence(ctx, fenced)
+	}
 	return fenced, err
 }
 
