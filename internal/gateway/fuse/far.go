@@ -294,7 +294,7 @@ const (
 // program of this process that asks holds what the connection needs to go on. The kernel
 // does not ask again when it hears ENOSYS.
 func (r *relay) here(p []byte) bool {
-	if r.fence.stopsRequest(binary.NativeEndian.Uint32(p[4:]), binary.NativeEndian.Uint32(p[32:])) {
+	if r.fence.stopsRequest(p) {
 		r.reply(p, unix.EIO, nil)
 		return true
 	}

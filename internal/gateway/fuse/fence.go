@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"encoding/binary"
 	"fmt"
 	"maps"
 	"os"
@@ -10,7 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 )
 
@@ -188,96 +188,7 @@ func restoreFence(dir string, list []fencedFile) *fence {
 var changes = [...]bool{4: true, 6: true, 8: true, 9: true, 10: true, 11: true, 12: true, 13: true, 16: true, 35: true, 43: true, 45: true, 47: true}
 
 // stopsRequest is stops for a request of any kind.
-func (f *fence) stopsRequest(op, thread uint32) bool {
+func (f *fence) stopsRequest(p []byte) bool {
+	op, thread := opcode(p), binary.NativeEndian.Uint32(p[32:])
 	return int(op) < len(changes) && changes[op] && f.stops(thread)
-}
-
-// fenced wraps raw, and fails the requests in changes with EIO for fenced processes.
-type fenced struct {
-	*raw
-	fence *fence
-}
-
-func (f fenced) SetAttr(c <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
-	if f.fence.stops(in.Pid) {
-		return gofuse.EIO
-	}
-	return f.raw.SetAttr(c, in, out)
-}
-
-func (f fenced) Symlink(c <-chan struct{}, h *gofuse.InHeader, target, name string, out *gofuse.EntryOut) gofuse.Status {
-	if f.fence.stops(h.Pid) {
-		return gofuse.EIO
-	}
-	return f.raw.Symlink(c, h, target, name, out)
-}
-
-func (f fenced) Mknod(c <-chan struct{}, in *gofuse.MknodIn, name string, out *gofuse.EntryOut) gofuse.Status {
-	if f.fence.stops(in.Pid) {
-		return gofuse.EIO
-	}
-	return f.raw.Mknod(c, in, name, out)
-}
-
-func (f fenced) Mkdir(c <-chan struct{}, in *gofuse.MkdirIn, name string, out *gofuse.EntryOut) gofuse.Status {
-	if f.fence.stops(in.Pid) {
-		return gofuse.EIO
-	}
-	return f.raw.Mkdir(c, in, name, out)
-}
-
-func (f fenced) Unlink(c <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
-	if f.fence.stops(h.Pid) {
-		return gofuse.EIO
-	}
-	return f.raw.Unlink(c, h, name)
-}
-
-func (f fenced) Rmdir(c <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
-	if f.fence.stops(h.Pid) {
-		return gofuse.EIO
-	}
-	return f.raw.Rmdir(c, h, name)
-}
-
-func (f fenced) Rename(c <-chan struct{}, in *gofuse.RenameIn, from, to string) gofuse.Status {
-	if f.fence.stops(in.Pid) {
-		return gofuse.EIO
-	}
-	return f.raw.Rename(c, in, from, to)
-}
-
-func (f fenced) Link(c <-chan struct{}, in *gofuse.LinkIn, name string, out *gofuse.EntryOut) gofuse.Status {
-	if f.fence.stops(in.Pid) {
-		return gofuse.EIO
-	}
-	return f.raw.Link(c, in, name, out)
-}
-
-func (f fenced) Create(c <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
-	if f.fence.stops(in.Pid) {
-		return gofuse.EIO
-	}
-	return f.raw.Create(c, in, name, out)
-}
-
-func (f fenced) Fallocate(c <-chan struct{}, in *gofuse.FallocateIn) gofuse.Status {
-	if f.fence.stops(in.Pid) {
-		return gofuse.EIO
-	}
-	return f.raw.Fallocate(c, in)
-}
-
-func (f fenced) Writev(c <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
-	if f.fence.stops(in.Pid) {
-		return 0, gofuse.EIO
-	}
-	return f.raw.Writev(c, in, data)
-}
-
-func (f fenced) CopyFileRange(c <-chan struct{}, in *gofuse.CopyFileRangeIn) (uint32, gofuse.Status) {
-	if f.fence.stops(in.Pid) {
-		return 0, gofuse.EIO
-	}
-	return f.raw.CopyFileRange(c, in)
 }

@@ -124,7 +124,7 @@ func (j *journal) replay(to replayer, f *fence) (locked []uint64, err error) {
 func (j *journal) complete(e *entry, to replayer, f *fence) (err error) {
 	p := e.request()
 	var answer []byte
-	if f.stopsRequest(opcode(p), binary.NativeEndian.Uint32(p[32:])) {
+	if f.stopsRequest(p) {
 		answer = replyTo(requestID(p), unix.EIO, nil)
 	} else if answer, err = to.replay(p, nil); err != nil {
 		return err

@@ -63,6 +63,7 @@ type responder struct {
 	raw     *raw
 	link    link
 	library *gofuse.ProtocolServer
+	fence   *fence
 	log     *slog.Logger
 	usage   *Usage
 	init    []byte // init is the kernel's INIT request.
@@ -86,7 +87,7 @@ type responder struct {
 // newResponder makes a mount a client of a file system: a new one, or the one of a
 // ticket. Call start or end next, after the recovery if it has one.
 func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
-	s := &responder{link: l, log: o.Log, stopNotifying: func() {}}
+	s := &responder{link: l, fence: o.fence, log: o.Log, stopNotifying: func() {}}
 	s.usage = cmp.Or(o.Usage, new(Usage))
 	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), server: &notifier{send: l.notify, abandoned: make(chan struct{})}, f: f, root: o.Root, relayed: o.far, notices: newNotices(o.Log)}
 	r.life, s.cancel = context.WithCancel(context.Background())
@@ -132,8 +133,9 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	if t != nil && t.Uncached {
 		r.c.ReleaseLeases()
 	}
-	var answers gofuse.RawFileSystem = fenced{r, o.fence}
-	if o.RemoteUser != nil { // A guest's relay applies the fence.
+	var answers gofuse.RawFileSystem = r
+	if o.RemoteUser != nil {
+		s.fence = nil // A guest's relay applies the fence.
 		answers = &remoteUserFS{raw: r, owner: gofuse.Owner{Uid: o.RemoteUser.UID, Gid: o.RemoteUser.GID}, keepOwners: o.RemoteUser.KeepOwners}
 	}
 	s.raw, s.library = r, gofuse.NewProtocolServer(answers, mountOptions(o, r.asks))
@@ -280,6 +282,9 @@ func (s *responder) answer(p, head, data []byte) {
 
 // execute has the library run a request, and commits what that has changed.
 func (s *responder) execute(p, head, data []byte) (int, gofuse.Status) {
+	if s.fence.stopsRequest(p) {
+		return 0, gofuse.EIO
+	}
 	n, st := s.library.HandleRequest([][]byte{p}, [][]byte{head, data})
 	if !st.Ok() || n < replyHeader || replyError(head) != 0 {
 		return n, st
