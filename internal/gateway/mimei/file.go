@@ -248,12 +248,11 @@ func (s *Service) locate(ctx context.Context, sid, mmfsid string, want uint64) (
 	if p.r.kind() != KindFS {
 		return nil, fail(mimei.ErrType, "medium %s is a database, not a file system", p.r.Mid)
 	}
-	if ver != "" && ver != "cur" {
-		v, err := s.version(ctx, p.r, ver)
+	if h == nil {
+		p.number, err = s.versionNumber(ctx, p.r, ver)
 		if err != nil {
 			return nil, err
 		}
-		p.number = v.Number
 	}
 	if want&mimei.RightWrite != 0 && p.number != 0 {
 		return nil, fail(mimei.ErrReadOnly, "versions do not change; open cur to write")
@@ -306,18 +305,18 @@ func (c calls) MFOpenByPath(ctx context.Context, sid, mmfsid, path string, flag 
 	if err := p.prepare(ctx, f.path, flag); err != nil {
 		return "", err
 	}
-	return c.s.keepFile(ctx, &handle{session: p.x, mid: p.r.Mid, number: p.number, file: f}, p.r)
+	return c.s.openHandle(ctx, &handle{session: p.x, mid: p.r.Mid, number: p.number, file: f}, p.r)
 }
 
-// keepFile opens the file of a handle and gives it its id.
-func (s *Service) keepFile(ctx context.Context, h *handle, r *record) (string, error) {
+// openHandle opens a new handle's medium and, if it has one, its file, and keeps the handle.
+func (s *Service) openHandle(ctx context.Context, h *handle, r *record) (string, error) {
 	if h.seat == nil {
 		h.seat = newSeat(func(ctx context.Context) (*Visit, error) {
 			return s.visitRecord(ctx, r, h.number)
 		})
 	}
 	v, err := h.seat.take(ctx)
-	if err == nil {
+	if err == nil && h.file != nil {
 		_, _, err = h.file.open(v)
 	}
 	id := ""

@@ -203,7 +203,7 @@ func (s *Service) temporary(ctx context.Context, x *session) (string, error) {
 	a, err := v.Files.Temp(rootIno, files.Make{Mode: unix.S_IFREG | 0o600, UID: x.number()})
 	if err == nil {
 		h.file.visit, h.file.ino = v, a.Ino
-		return s.keepFile(ctx, h, nil)
+		return s.openHandle(ctx, h, nil)
 	}
 	h.seat.leave()
 	return "", err
@@ -388,7 +388,7 @@ func (c calls) MFOpenMacFile(ctx context.Context, sid, mid, fileid string) (stri
 	}
 	v.Leave() // the handle makes its own
 	h := &handle{session: x, mid: mid, file: &file{path: macPath(fileid), mac: m}, seat: newSeat(c.s.openFiles)}
-	return c.s.keepFile(ctx, h, nil)
+	return c.s.openHandle(ctx, h, nil)
 }
 
 // MFIsExist reports whether a medium has a file: a macid or mid that it refers to,

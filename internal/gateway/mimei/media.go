@@ -131,13 +131,9 @@ func (c calls) MMOpen(ctx context.Context, sid, mid, ver string, opt ...string) 
 	if err != nil {
 		return "", err
 	}
-	number := uint64(0)
-	if ver != "" && ver != "cur" {
-		v, err := c.s.version(ctx, r, ver)
-		if err != nil {
-			return "", err
-		}
-		number = v.Number
+	number, err := c.s.versionNumber(ctx, r, ver)
+	if err != nil {
+		return "", err
 	}
 	h := &handle{session: x, mid: r.Mid, number: number}
 	path := ""
@@ -152,20 +148,8 @@ func (c calls) MMOpen(ctx context.Context, sid, mid, ver string, opt ...string) 
 	}
 	if r.kind() == KindFS {
 		h.file = &file{path: "/" + path, write: true, typed: true}
-		return c.s.keepFile(ctx, h, r)
 	}
-	h.seat = newSeat(func(ctx context.Context) (*Visit, error) {
-		return c.s.visitRecord(ctx, r, number)
-	})
-	if _, err := h.seat.take(ctx); err != nil {
-		h.seat.leave()
-		return "", err
-	}
-	id, err := c.s.keep(h)
-	if err != nil {
-		h.close(ctx)
-	}
-	return id, err
+	return c.s.openHandle(ctx, h, r)
 }
 
 // MMList returns the mids with a prefix that the session may know of.

@@ -62,13 +62,9 @@ func (c calls) MMSum(ctx context.Context, sid, mid, ver string, tp ...string) (s
 	if err != nil {
 		return "", err
 	}
-	number := uint64(0)
-	if ver != "" && ver != "cur" {
-		v, err := c.s.version(ctx, r, ver)
-		if err != nil {
-			return "", err
-		}
-		number = v.Number
+	number, err := c.s.versionNumber(ctx, r, ver)
+	if err != nil {
+		return "", err
 	}
 	v, err := c.s.visitRecord(ctx, r, number)
 	if err != nil {

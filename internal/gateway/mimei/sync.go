@@ -204,11 +204,7 @@ func (c calls) download(ctx context.Context, x *session, mid string, src *source
 	if err != nil {
 		return "", err
 	}
-	defer func() {
-		if h, err := c.s.handle(id); err == nil {
-			c.s.endHandle(context.WithoutCancel(ctx), h)
-		}
-	}()
+	defer func() { _ = c.MMClose(ctx, id) }() // It may have ended with the session.
 	for pos := int64(0); ; {
 		p, err := there.MFGetData(out, pos, copyPiece)
 		if err != nil {

@@ -73,6 +73,18 @@ func (s *Service) version(ctx context.Context, r *record, ver string) (*Version,
 	return h.find(ver)
 }
 
+// versionNumber returns the number of a version, or 0 for "cur" and "".
+func (s *Service) versionNumber(ctx context.Context, r *record, ver string) (uint64, error) {
+	if ver == "" || ver == "cur" {
+		return 0, nil
+	}
+	v, err := s.version(ctx, r, ver)
+	if err != nil {
+		return 0, err
+	}
+	return v.Number, nil
+}
+
 // next is the number that the next version gets.
 func (h history) next() int64 {
 	n := h.r.Last
@@ -497,11 +509,7 @@ func (c calls) MMClone(ctx context.Context, sid, mid, ver, mark string) (string,
 	if err != nil {
 		return "", err
 	}
-	h, err := c.s.history(ctx, from)
-	if err != nil {
-		return "", err
-	}
-	v, err := h.find(ver)
+	v, err := c.s.version(ctx, from, ver)
 	if err != nil {
 		return "", err
 	}

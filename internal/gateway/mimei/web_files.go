@@ -130,11 +130,7 @@ func (s *Service) serveMedium(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.spare(id)
-	defer func() {
-		if h, err := s.handle(id); err == nil {
-			s.endHandle(r.Context(), h)
-		}
-	}()
+	defer func() { _ = c.MMClose(r.Context(), id) }() // It may have ended with the session.
 	i, err := c.MFStat(r.Context(), id)
 	query := r.URL.Query()
 	switch secret := query.Get("sid") != ""; {
