@@ -244,13 +244,13 @@ func (f *far) read() {
 }
 
 // ask asks a question and waits for the answer. Without one it is unknown whether
-// anything was done.
+// anything was done. The response is never nil.
 func (f *far) ask(ctx context.Context, q question) (*response, error) {
 	wait := make(chan *response, 1)
 	f.mu.Lock()
 	if err := f.mu.err; err != nil {
 		f.mu.Unlock()
-		return nil, err
+		return &response{}, err
 	}
 	f.mu.next++
 	q.ID = f.mu.next
@@ -260,7 +260,7 @@ func (f *far) ask(ctx context.Context, q question) (*response, error) {
 		q.Limit = time.Until(until)
 	}
 	if err := f.send(q); err != nil {
-		return nil, err
+		return &response{}, err
 	}
 	select {
 	case a := <-wait:
@@ -273,12 +273,12 @@ func (f *far) ask(ctx context.Context, q question) (*response, error) {
 		}
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		return nil, f.mu.err
+		return &response{}, f.mu.err
 	case <-ctx.Done():
 		f.mu.Lock()
 		delete(f.mu.waits, q.ID)
 		f.mu.Unlock()
-		return nil, errors.Join(fmt.Errorf("wait for the server that has the medium open: %w", context.Cause(ctx)), f.send(question{ID: q.ID, Op: opCancel}))
+		return &response{}, errors.Join(fmt.Errorf("wait for the server that has the medium open: %w", context.Cause(ctx)), f.send(question{ID: q.ID, Op: opCancel}))
 	}
 }
 
@@ -313,16 +313,7 @@ func (f *far) call(ctx context.Context, name string, args []any) (any, error) {
 func (f *far) now(q question) (*response, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	return f.do(ctx, q)
-}
-
-// do is ask with an answer in any case.
-func (f *far) do(ctx context.Context, q question) (*response, error) {
-	a, err := f.ask(ctx, q)
-	if a == nil {
-		a = &response{}
-	}
-	return a, err
+	return f.ask(ctx, q)
 }
 
 func (f *far) attr(q question) (fs.Attr, error) {
@@ -376,13 +367,13 @@ func (f *far) ReadDirAttr(ino, cookie uint64, fn func(*fs.Entry, *fs.Attr) bool)
 
 // Usage implements Files.
 func (f *far) Usage(ctx context.Context, dir uint64) (fs.Usage, error) {
-	a, err := f.do(ctx, question{Op: "usage", Ino: dir})
+	a, err := f.ask(ctx, question{Op: "usage", Ino: dir})
 	return a.Usage, err
 }
 
 // Quota implements Files.
 func (f *far) Quota(ctx context.Context, id uint64) (fs.Quota, fs.Usage, error) {
-	a, err := f.do(ctx, question{Op: "quota", Ino: id})
+	a, err := f.ask(ctx, question{Op: "quota", Ino: id})
 	return a.Quota, a.Usage, err
 }
 
@@ -418,7 +409,7 @@ func (f *far) Rmdir(parent uint64, name string) error {
 
 // SetAttr implements Files.
 func (f *far) SetAttr(ctx context.Context, ino uint64, s fs.Set) (fs.Attr, error) {
-	a, err := f.do(ctx, question{Op: "setattr", Ino: ino, Set: s})
+	a, err := f.ask(ctx, question{Op: "setattr", Ino: ino, Set: s})
 	return a.Attr, err
 }
 
@@ -449,7 +440,7 @@ func (f *far) Read(ctx context.Context, ino uint64, p []byte, off int64) (int, e
 	n := 0
 	for n < len(p) {
 		want := min(farPiece, len(p)-n)
-		a, err := f.do(ctx, question{Op: "read", Ino: ino, Off: off + int64(n), Len: int64(want)})
+		a, err := f.ask(ctx, question{Op: "read", Ino: ino, Off: off + int64(n), Len: int64(want)})
 		n += copy(p[n:], a.Data)
 		if err != nil || len(a.Data) < want {
 			return n, err
@@ -467,13 +458,13 @@ func (f *far) Write(ctx context.Context, ino uint64, p []byte, off int64, kill b
 	if kill {
 		flags = 1
 	}
-	_, err := f.do(ctx, question{Op: "write", Ino: ino, Data: p, Off: off, Flags: flags})
+	_, err := f.ask(ctx, question{Op: "write", Ino: ino, Data: p, Off: off, Flags: flags})
 	return err
 }
 
 // Copy implements Files.
 func (f *far) Copy(ctx context.Context, from uint64, off int64, to uint64, dst, n int64) (int64, error) {
-	a, err := f.do(ctx, question{Op: "copy", Ino: from, Off: off, To: to, Dst: dst, Len: n})
+	a, err := f.ask(ctx, question{Op: "copy", Ino: from, Off: off, To: to, Dst: dst, Len: n})
 	return a.Len, err
 }
 
@@ -489,7 +480,7 @@ func (f *far) Seek(ino uint64, off int64, hole bool) (int64, error) {
 
 // Fsync implements Files.
 func (f *far) Fsync(ctx context.Context, ino uint64) error {
-	_, err := f.do(ctx, question{Op: "fsync", Ino: ino})
+	_, err := f.ask(ctx, question{Op: "fsync", Ino: ino})
 	return err
 }
 

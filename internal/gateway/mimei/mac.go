@@ -408,9 +408,6 @@ func (c calls) MFIsExist(ctx context.Context, fsid, fileid string) (bool, error)
 	if fileid, err = c.s.macidFor(ctx, fileid); err != nil {
 		return false, err
 	}
-	if h.mid == "" {
-		return c.s.mayReadMac(ctx, h.session, "", fileid)
-	}
 	return c.s.mayReadMac(ctx, h.session, h.mid, fileid)
 }
 

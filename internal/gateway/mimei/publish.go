@@ -85,7 +85,7 @@ func (v *Visit) sum(ctx context.Context) (sum []byte, err error) {
 	case v.Files != nil:
 		err = tree{v.Files}.sum(ctx, h, rootIno)
 	case v.far != nil:
-		a, err := v.far.do(ctx, question{Op: opSum})
+		a, err := v.far.ask(ctx, question{Op: opSum})
 		return a.Data, err
 	case v.DB.ReadOnly():
 		err = v.DB.View(ctx, func(tx *db.Tx) error { return sumKeys(tx, h) })

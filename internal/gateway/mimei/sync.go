@@ -250,15 +250,7 @@ func (c calls) MMProvide(ctx context.Context, sid, mid, from string, opt ...stri
 		return "", err
 	}
 	return ver, c.s.note(ctx, func(tx *db.Tx) error {
-		plain, err := value.Plain(src)
-		if err != nil {
-			return err
-		}
-		v, err := db.ValueOf(plain)
-		if err == nil {
-			_, err = tx.HSet(keyFollow, []byte(mid), v)
-		}
-		return err
+		return storeObject(tx, keyFollow, mid, src)
 	})
 }
 

@@ -186,8 +186,11 @@ func load(tx *db.Tx, mid string) (*record, error) {
 	return r, nil
 }
 
-func store(tx *db.Tx, r *record) error {
-	x, err := value.Plain(r)
+func store(tx *db.Tx, r *record) error { return storeObject(tx, keyMedia, r.Mid, r) }
+
+// storeObject writes a struct to a field of a hash.
+func storeObject(tx *db.Tx, key []byte, field string, object any) error {
+	x, err := value.Plain(object)
 	if err != nil {
 		return err
 	}
@@ -195,7 +198,7 @@ func store(tx *db.Tx, r *record) error {
 	if err != nil {
 		return err
 	}
-	_, err = tx.HSet(keyMedia, []byte(r.Mid), v)
+	_, err = tx.HSet(key, []byte(field), v)
 	return err
 }
 

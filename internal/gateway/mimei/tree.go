@@ -211,13 +211,7 @@ func (t tree) empty(ctx context.Context, dir uint64, name string) error {
 	if err != nil || ctx.Err() != nil {
 		return errors.Join(err, ctx.Err())
 	}
-	var all []files.Entry
-	err = t.ReadDir(a.Ino, 0, func(e *files.Entry) bool {
-		if e.Name != "." && e.Name != ".." {
-			all = append(all, *e)
-		}
-		return true
-	})
+	all, err := t.children(a.Ino)
 	for _, e := range all {
 		if err != nil {
 			return err
@@ -232,6 +226,17 @@ func (t tree) empty(ctx context.Context, dir uint64, name string) error {
 		err = t.Rmdir(dir, name)
 	}
 	return err
+}
+
+// children returns the entries of a directory other than "." and "..".
+func (t tree) children(dir uint64) (all []files.Entry, err error) {
+	err = t.ReadDir(dir, 0, func(e *files.Entry) bool {
+		if e.Name != "." && e.Name != ".." {
+			all = append(all, *e)
+		}
+		return true
+	})
+	return all, err
 }
 
 // FSChmod sets the permission bits that mounts see.
@@ -411,13 +416,7 @@ func (to *spot) copy(ctx context.Context, from origin, a files.Attr, dir uint64,
 		}
 		return to.Fsync(ctx, made.Ino)
 	case unix.S_IFDIR:
-		var all []files.Entry
-		err := from.ReadDir(a.Ino, 0, func(e *files.Entry) bool {
-			if e.Name != "." && e.Name != ".." {
-				all = append(all, *e)
-			}
-			return true
-		})
+		all, err := from.children(a.Ino)
 		for _, e := range all {
 			if err != nil {
 				return err

@@ -443,7 +443,7 @@ func (s *Service) compare(ctx context.Context, r *record, from, to uint64, fn fu
 // differ is compare for what is open: version from of a medium as a, and b.
 func (s *Service) differ(ctx context.Context, name string, from uint64, a, b *Visit, fn func(mimei.Change) bool) error {
 	if far := b.far; far != nil && b.Files == nil {
-		answer, err := far.do(ctx, question{Op: opDiff, Name: name, To: from})
+		answer, err := far.ask(ctx, question{Op: opDiff, Name: name, To: from})
 		for _, c := range answer.Changes {
 			if !fn(c) {
 				break

@@ -44,7 +44,7 @@ func (n *changes) add(c fs.Change) {
 // are any. lost says that there were more. The first call returns at once.
 func (v *Visit) news(ctx context.Context) (list []fs.Change, lost bool, err error) {
 	if v.far != nil {
-		a, err := v.far.do(ctx, question{Op: opNews})
+		a, err := v.far.ask(ctx, question{Op: opNews})
 		if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, atoll.ErrTimeout) {
 			err = nil
 		}

@@ -155,18 +155,11 @@ func (s *Service) serveMedium(w http.ResponseWriter, r *http.Request) {
 func (c calls) openForWeb(r *http.Request, sid, mid, ver, path string) (string, error) {
 	if strings.HasSuffix(path, "/") {
 		id, err := c.MMOpen(r.Context(), sid, mid, ver, path+"index.html")
-		if e := convertOrNil(err); e == nil || e.Code != mimei.ErrNotExist {
+		if err == nil || convert(err).Code != mimei.ErrNotExist {
 			return id, err
 		}
 	}
 	return c.MMOpen(r.Context(), sid, mid, ver, path)
-}
-
-func convertOrNil(err error) *mimei.Error {
-	if err == nil {
-		return nil
-	}
-	return convert(err)
 }
 
 // serveOpen serves /mf?mmsid=HANDLE.
