@@ -229,14 +229,12 @@ func (g *Gateway) recoverFile(ctx context.Context, q url.Values, out answer) err
 
 // holder is a volume with its tasks.
 type holder struct {
-	id, path string
-	owner    string
-	number   uint64
-	tasks    []task
+	path  string
+	tasks []task
 }
 
 func holderOf(e *atollv1.Entry) holder {
-	return holder{id: e.Id, path: e.Path, owner: e.Owner, number: e.Number, tasks: parseTasks(e.Properties[propTask])}
+	return holder{path: e.Path, tasks: parseTasks(e.Properties[propTask])}
 }
 
 // task finds a task by its UUID, and which it is. It refuses a user who does not own
@@ -331,7 +329,7 @@ func (g *Gateway) allTasks(ctx context.Context) (out []TaskInfo, err error) {
 		if len(tasks) == 0 {
 			return nil
 		}
-		some, err := g.infos(ctx, holder{id: v.Id, path: v.Name, owner: v.Owner, tasks: tasks})
+		some, err := g.infos(ctx, holder{path: v.Name, tasks: tasks})
 		out = append(out, some...)
 		return err
 	})

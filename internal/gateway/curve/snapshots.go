@@ -119,7 +119,7 @@ func (g *Gateway) serveSnapshots(w http.ResponseWriter, r *http.Request, strict 
 		name = "unknown"
 	}
 	out := answer{"RequestId": newUUID()}
-	err := snapError(act.check(q, known))
+	err := act.check(q, known)
 	if err == nil {
 		ctx, cancel := context.WithTimeout(r.Context(), snapDeadlineTimes*g.o.Deadline)
 		defer cancel()
@@ -144,16 +144,8 @@ func (g *Gateway) serveSnapshots(w http.ResponseWriter, r *http.Request, strict 
 	writeJSON(w, status, out)
 }
 
-// snapError makes an error of a code, nil of 0.
-func snapError(c snapCode) error {
-	if c == snapOK {
-		return nil
-	}
-	return c
-}
-
 // check refuses a request with a parameter missing, empty or of the wrong form.
-func (a action) check(q url.Values, known bool) snapCode {
+func (a action) check(q url.Values, known bool) error {
 	if !known || q.Get("Version") == "" {
 		return snapBadRequest
 	}
@@ -172,7 +164,7 @@ func (a action) check(q url.Values, known bool) snapCode {
 			}
 		}
 	}
-	return snapOK
+	return nil
 }
 
 // parseBool reads the spellings that Curve's server takes.
