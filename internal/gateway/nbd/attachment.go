@@ -178,10 +178,6 @@ func parseEpochs(p []byte) Epochs {
 	return e
 }
 
-// AwaitGone waits for the requests that lost connections still run on a device (N4). It is
-// for an Exports.Open that gives out another device of the same volume.
-func (s *Server) AwaitGone(ctx context.Context, dev Device) error { return s.awaitGone(ctx, dev) }
-
 // Attached reports whether the server knew DialOptions.Attachment, and what it answered.
 func (c *Client) Attached() (e Epochs, known bool) { return c.p.epochs, c.p.attached }
 

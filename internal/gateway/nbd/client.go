@@ -86,10 +86,9 @@ func Dial(ctx context.Context, uri string, o DialOptions) (*Client, error) {
 // Negotiated is a connection behind the negotiation, before the first request.
 type Negotiated struct {
 	// Conn carries requests and replies; nothing of them has been read.
-	Conn   net.Conn
-	Size   int64
-	Flags  uint16 // the protocol's transmission flags
-	Blocks Blocks
+	Conn  net.Conn
+	Size  int64
+	Flags uint16 // the protocol's transmission flags
 }
 
 // Negotiate connects to an export as Dial does and leaves the transmission to
@@ -101,7 +100,7 @@ func Negotiate(ctx context.Context, uri string, o DialOptions) (Negotiated, erro
 	if err != nil {
 		return Negotiated{}, err
 	}
-	return Negotiated{Conn: nc, Size: p.size, Flags: p.flags, Blocks: p.blocks}, nil
+	return Negotiated{Conn: nc, Size: p.size, Flags: p.flags}, nil
 }
 
 // negotiate connects and enters the transmission phase.
@@ -145,9 +144,6 @@ func newClient(addr Address, p proposal, nc net.Conn) *Client {
 
 // Size returns the export's size in bytes.
 func (c *Client) Size() int64 { return c.p.size }
-
-// Blocks returns the sizes that the server asks requests to keep to.
-func (c *Client) Blocks() Blocks { return c.p.blocks }
 
 // Description returns the server's words about the export.
 func (c *Client) Description() string { return c.p.text }

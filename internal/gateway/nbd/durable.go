@@ -8,12 +8,3 @@ package nbd
 //	option 0x61744f43, no data, before GO
 //	  reply ACK
 const optCached = 0x61744f43
-
-// optionCached notes that the client copes with the loss of unflushed writes.
-func (c *conn) optionCached(data []byte) error {
-	if len(data) > 0 {
-		return c.replyError(optCached, repInvalid, "the option for cached writes takes no data")
-	}
-	c.neg.cached = true
-	return c.reply(optCached, repAck, nil)
-}

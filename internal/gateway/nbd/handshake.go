@@ -137,11 +137,7 @@ func (c *conn) option(opt uint32, data []byte) (done bool, err error) {
 	case optStartTLS:
 		return false, c.optionStartTLS(data)
 	case optStructuredReply:
-		if len(data) > 0 {
-			return false, c.replyError(opt, repInvalid, "STRUCTURED_REPLY takes no data")
-		}
-		c.neg.structured = true
-		return false, c.reply(opt, repAck, nil)
+		return false, c.optionFlag(opt, data, &c.neg.structured, "STRUCTURED_REPLY")
 	case optListMeta, optSetMeta:
 		return false, c.optionMeta(opt, data)
 	case optShare:
@@ -149,11 +145,20 @@ func (c *conn) option(opt uint32, data []byte) (done bool, err error) {
 	case optAttach:
 		return false, c.optionAttach(data)
 	case optCached:
-		return false, c.optionCached(data)
+		return false, c.optionFlag(opt, data, &c.neg.cached, "the option for cached writes")
 	case optReader:
-		return false, c.optionReader(data)
+		return false, c.optionFlag(opt, data, &c.neg.reader, "the option for readers")
 	}
 	return false, c.replyError(opt, repUnsup, fmt.Sprintf("option %d is not supported", opt))
+}
+
+// optionFlag answers an option that takes no data and only sets a flag.
+func (c *conn) optionFlag(opt uint32, data []byte, flag *bool, name string) error {
+	if len(data) > 0 {
+		return c.replyError(opt, repInvalid, name+" takes no data")
+	}
+	*flag = true
+	return c.reply(opt, repAck, nil)
 }
 
 // optionExportName answers the old way of choosing an export, which knows no
@@ -359,7 +364,7 @@ func (c *conn) open(name string) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
-	if err := c.s.awaitGone(ctx, dev); err != nil {
+	if err := c.s.AwaitGone(ctx, dev); err != nil {
 		c.s.o.Exports.Release(dev)
 		return Info{}, fmt.Errorf("open export %q: %w", shown(name), err)
 	}

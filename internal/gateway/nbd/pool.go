@@ -49,9 +49,6 @@ func (p *Pool) Conns() int { return len(p.clients) }
 // Size returns the export's size in bytes.
 func (p *Pool) Size() int64 { return p.clients[0].Size() }
 
-// Blocks is as of Client.
-func (p *Pool) Blocks() Blocks { return p.clients[0].Blocks() }
-
 // Features is as of Client.
 func (p *Pool) Features() Features { return p.clients[0].Features() }
 

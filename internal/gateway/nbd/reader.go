@@ -11,15 +11,6 @@ const optReader = 0x61744f52
 
 type readerKey struct{}
 
-// optionReader notes that the client only reads.
-func (c *conn) optionReader(data []byte) error {
-	if len(data) > 0 {
-		return c.replyError(optReader, repInvalid, "the option for readers takes no data")
-	}
-	c.neg.reader = true
-	return c.reply(optReader, repAck, nil)
-}
-
 // OnlyReads reports whether the client for which Exports.Open is called gets a read-only connection.
 func OnlyReads(ctx context.Context) bool {
 	only, _ := ctx.Value(readerKey{}).(bool)

@@ -359,10 +359,11 @@ func (s *Server) drainConns() (cut int) {
 	}
 }
 
-// awaitGone waits until no connection that is already gone has requests in
+// AwaitGone waits until no connection that is already gone has requests in
 // flight on the device (N4), hurrying them, and fails with ErrBusy after the
-// context's end.
-func (s *Server) awaitGone(ctx context.Context, dev Device) error {
+// context's end. An Exports.Open calls it before it gives out another device of
+// the same volume.
+func (s *Server) AwaitGone(ctx context.Context, dev Device) error {
 	for _, c := range s.list() {
 		if !c.isGone(dev) {
 			continue
