@@ -52,7 +52,8 @@ func FuzzReader(f *testing.F) {
 				if r.Len > 1<<20 {
 					return
 				}
-				_ = w.WriteFrom(r.Off, r.Len, d)
+				data, _ := io.ReadAll(d) // Next reports a failure.
+				_ = w.Write(r.Off, data)
 			case Zero:
 				if r.Len > 1<<40 {
 					return

@@ -313,8 +313,6 @@ func TestCanonical(t *testing.T) {
 				switch p := img[at : at+n]; {
 				case try == 2 && bytes.Count(p, []byte{0}) == n:
 					_ = w.Zero(int64(at), int64(n))
-				case try == 2:
-					_ = w.WriteFrom(int64(at), int64(n), iotest.HalfReader(bytes.NewReader(p)))
 				default:
 					_ = w.Write(int64(at), p)
 				}

@@ -34,7 +34,7 @@ type Writer struct {
 	crc   uint32
 	err   error
 	head  [1 + 8 + 16]byte
-	page  []byte // for WriteFrom
+	page  []byte // for piece
 }
 
 // span is a range of an image.
@@ -141,24 +141,6 @@ func (w *Writer) Write(off int64, p []byte) error {
 			w.addData(off, p[:n], n < len(p))
 		}
 		off, p = off+int64(n), p[n:]
-	}
-	return w.err
-}
-
-// WriteFrom adds n bytes of data from r at off.
-func (w *Writer) WriteFrom(off, n int64, r io.Reader) error {
-	if w.page == nil {
-		w.page = make([]byte, copySize)
-	}
-	for n > 0 {
-		m := min(n, int64(len(w.page))-off%PageSize)
-		if _, err := io.ReadFull(r, w.page[:m]); err != nil {
-			return w.fail(fmt.Errorf("write %v: read data for %d: %w", w.o.Format, off, err))
-		}
-		if err := w.Write(off, w.page[:m]); err != nil {
-			return err
-		}
-		off, n = off+m, n-m
 	}
 	return w.err
 }
