@@ -11,7 +11,6 @@ type token struct {
 	text   string // text is a name, a string's value or a number's spelling.
 	quote  string // quote is a string's opening delimiter.
 	number float64
-	line   int // The token ends on this line.
 }
 
 const (
@@ -94,9 +93,7 @@ func (l *lexer) scan() token {
 	l.charge(treeBytes + codeBytes)
 	l.tokens++
 	l.skipBlanks()
-	t := l.scanToken()
-	t.line = l.line
-	return t
+	return l.scanToken()
 }
 
 func (l *lexer) skipBlanks() {
