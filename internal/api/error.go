@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -92,6 +93,16 @@ func KindName(err error) string {
 	return "INTERNAL"
 }
 
+// KindByName is the inverse of KindName. It returns nil for an unknown name.
+func KindByName(name string) error {
+	for _, k := range kinds {
+		if k.name == name {
+			return k.err
+		}
+	}
+	return nil
+}
+
 // toConnect turns an error of ours into one that crosses the wire.
 func toConnect(err error) error {
 	if err == nil {
@@ -102,10 +113,7 @@ func toConnect(err error) error {
 	}
 	code := connect.CodeInternal
 	name := KindName(err)
-	switch name {
-	case "TIMEOUT":
-		code = connect.CodeDeadlineExceeded
-	case "CANCELED":
+	if name == "CANCELED" {
 		code = connect.CodeCanceled
 	}
 	for _, k := range kinds {
@@ -132,11 +140,7 @@ func fromConnect(err error) error {
 		if v, verr := d.Value(); verr == nil {
 			if ed, ok := v.(*atollv1.ErrorDetail); ok {
 				hint = ed.Hint
-				for _, k := range kinds {
-					if k.name == ed.Code {
-						base = k.err
-					}
-				}
+				base = cmp.Or(KindByName(ed.Code), base)
 			}
 		}
 	}

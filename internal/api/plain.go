@@ -65,10 +65,9 @@ func readError(resp *http.Response) error {
 // Told makes an error again that another server has told of: KindName, text and Hint.
 func Told(kind, text, hint string) error {
 	err := errors.New(text)
-	for _, k := range kinds {
-		if k.name == kind {
-			err = &remote{text: text, kind: k.err, whole: true}
-		}
+	known := KindByName(kind)
+	if known != nil {
+		err = &remote{text: text, kind: known, whole: true}
 	}
 	if hint == "" {
 		return err

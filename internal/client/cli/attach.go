@@ -3,6 +3,7 @@ package cli
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -275,18 +276,6 @@ func startHelper(args []string, logPath string, first any) error {
 	return helper.Process.Release()
 }
 
-// told is an error that a helper has told: its words and its kind.
-type told struct {
-	text string
-	kind error
-}
-
-// Error returns the helper's words.
-func (e told) Error() string { return e.text }
-
-// Unwrap makes errors.Is see the kind.
-func (e told) Unwrap() error { return e.kind }
-
 // helperError gives back the error that a helper printed in JSON as its last
 // words, or else all that it said.
 func helperError(log string, ended error) error {
@@ -298,16 +287,8 @@ func helperError(log string, ended error) error {
 	if json.Unmarshal([]byte(line), &last) != nil || last.Error.Message == "" {
 		return fmt.Errorf("%s (%v): %w", log, ended, atoll.ErrUnavailable)
 	}
-	err := told{text: last.Error.Message, kind: atoll.ErrUnavailable}
-	for _, kind := range atoll.Kinds() {
-		if api.KindName(kind) == last.Error.Code {
-			err.kind = kind
-		}
-	}
-	if last.Error.Hint != "" {
-		return api.WithHint(err, last.Error.Hint)
-	}
-	return err
+	kind := cmp.Or(api.KindByName(last.Error.Code), atoll.ErrUnavailable)
+	return api.Told(api.KindName(kind), last.Error.Message, last.Error.Hint)
 }
 
 // mountOn mounts the device's file system if the options say so.

@@ -90,12 +90,11 @@ func helperError(log string, ended error) error {
 	if json.Unmarshal([]byte(line), &last) != nil || last.Error.Message == "" {
 		return fmt.Errorf("the helper has ended (%v): %.1000s: %w", ended, line, atoll.ErrUnavailable)
 	}
-	for _, kind := range atoll.Kinds() {
-		if api.KindName(kind) == last.Error.Code {
-			return fmt.Errorf("%s: %w", strings.TrimSuffix(last.Error.Message, ": "+kind.Error()), kind)
-		}
+	kind := api.KindByName(last.Error.Code)
+	if kind == nil {
+		return errors.New(last.Error.Message)
 	}
-	return errors.New(last.Error.Message)
+	return fmt.Errorf("%s: %w", strings.TrimSuffix(last.Error.Message, ": "+kind.Error()), kind)
 }
 
 // helper returns the process ID of the volume's helper. It asks the kernel who holds the volume's lock, so a reused
