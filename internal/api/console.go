@@ -69,18 +69,18 @@ func (s *sessions) newCode(issuer *Grant) (code string, end time.Time) {
 	code, end = rand.Text(), s.now().Add(codeLife)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	keepNew(s.code, s.now(), func(x session) time.Time { return x.end })
+	keepNew(s.code, s.now())
 	s.code[code] = session{end: end, issuer: issuer}
 	return code, end
 }
 
 // keepNew makes room for one more.
-func keepNew[T any](m map[string]T, now time.Time, end func(T) time.Time) {
+func keepNew(m map[string]session, now time.Time) {
 	oldest := ""
 	for k, v := range m {
-		if end(v).Before(now) {
+		if v.end.Before(now) {
 			delete(m, k)
-		} else if oldest == "" || end(v).Before(end(m[oldest])) {
+		} else if oldest == "" || v.end.Before(m[oldest].end) {
 			oldest = k
 		}
 	}
@@ -122,7 +122,7 @@ func (s *sessions) add(x session) (string, session, error) {
 	token := sessionPrefix + rand.Text()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	keepNew(s.open, s.now(), func(x session) time.Time { return x.end })
+	keepNew(s.open, s.now())
 	s.open[token] = x
 	return token, x, nil
 }

@@ -198,13 +198,9 @@ func (c *Client) WrapConnections(wrap func(net.Conn) net.Conn) {
 	}
 }
 
-// Proxy passes a request of plain HTTP on to the client's server, which serves it with
+// ProxyOr passes a request of plain HTTP on to the client's server, which serves it with
 // the permissions of the caller who was identified here.
-func (c *Client) Proxy(w http.ResponseWriter, r *http.Request) {
-	c.ProxyOr(w, r, func(err error) { WriteError(w, http.StatusServiceUnavailable, err) })
-}
-
-// ProxyOr is Proxy that calls fail to answer when the server does not.
+// It calls fail to answer when the server does not.
 func (c *Client) ProxyOr(w http.ResponseWriter, r *http.Request, fail func(error)) {
 	to, err := url.Parse(c.base)
 	if err != nil {

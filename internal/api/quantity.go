@@ -12,10 +12,6 @@ import (
 
 // ParseQuantity spares clients, such as the console, a parser of their own.
 func (clusterService) ParseQuantity(_ context.Context, r *atollv1.ParseQuantityRequest) (*atollv1.ParseQuantityResponse, error) {
-	return parseQuantity(r)
-}
-
-func parseQuantity(r *atollv1.ParseQuantityRequest) (*atollv1.ParseQuantityResponse, error) {
 	switch {
 	case r.Size != "" && r.Rate+r.Duration == "":
 		n, err := atoll.ParseSize(r.Size)

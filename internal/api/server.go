@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/http/pprof"
@@ -90,7 +89,6 @@ type Options struct {
 	Token   string       // bearer token for TCP
 	Mounts  []Mount      // what else is served under the same addresses
 	Console http.Handler // the console's page and what it consists of, for anybody; nil for none
-	Log     *slog.Logger
 
 	// TLS says that the handler for TCP is served over TLS.
 	TLS bool
@@ -202,7 +200,7 @@ func serveProfiles(mux *http.ServeMux) {
 
 // serveCalls registers the services.
 func serveCalls(mux *http.ServeMux, o Options) {
-	opts := []connect.HandlerOption{connect.WithInterceptors(serverInterceptor{o.Log, o.Backend, o.Backend}), connect.WithReadMaxBytes(1 << 20)}
+	opts := []connect.HandlerOption{connect.WithInterceptors(serverInterceptor{o.Backend, o.Backend}), connect.WithReadMaxBytes(1 << 20)}
 	b := o.Backend
 	mux.Handle(atollv1connect.NewClusterServiceHandler(clusterService{b}, opts...))
 	mux.Handle(atollv1connect.NewMemberServiceHandler(memberService{b}, opts...))
@@ -316,7 +314,6 @@ func limitOf(procedure string) time.Duration {
 // whether its caller may make it, and notes which were passed on by another
 // server.
 type serverInterceptor struct {
-	log    *slog.Logger
 	rights Rights
 	calls  Members
 }

@@ -18,7 +18,7 @@ import (
 // serveAPI opens the control API.
 func (s *Server) serveAPI(context.Context, context.Context) error {
 	b := s.control
-	o := api.Options{Backend: b, Token: s.home.Token, Log: s.log, Mounts: s.routes, Console: web.Handler(),
+	o := api.Options{Backend: b, Token: s.home.Token, Mounts: s.routes, Console: web.Handler(),
 		Metrics: health.MetricsHandler(s.reg, s.cfg.PrivateMetrics)}
 	o.Cluster, o.PeerGrant, o.Fencing = s.cluster.ID.String(), s.membership.PeerGrant, s.allFence
 	o.TLS = listen.PolicyFor(listen.LoginBeyondLoopback, s.cfg.Listen).TLS

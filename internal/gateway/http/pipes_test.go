@@ -48,7 +48,7 @@ func TestPipes(t *testing.T) {
 	}
 	between := httptest.NewServer(nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		r.Body = garbled{r.Body}
-		c.Proxy(w, r)
+		c.ProxyOr(w, r, func(err error) { api.WriteError(w, nethttp.StatusServiceUnavailable, err) })
 	}))
 	defer between.Close()
 	far, err := api.NewClient(between.URL, api.Credential{}, nil)
