@@ -64,7 +64,7 @@ type Options struct {
 	Log      *slog.Logger
 	Registry prometheus.Registerer
 
-	Data, Listen string // These are the data directory and the API address.
+	Data         string // Data is the data directory.
 	Replicas     int    // Replicas is the default for new media; 0 derives it from the node count.
 	ExternalEtcd bool
 	OpenGateways func() []OpenGateway

@@ -2,6 +2,7 @@ package files
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -147,7 +148,7 @@ func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
 	}
 	jerr := json.NewEncoder(conn).Encode(r)
 	if err != nil || jerr != nil {
-		return cmpErr(err, jerr)
+		return cmp.Or(err, jerr)
 	}
 	o := fuse.Options{Name: q.Name, Root: root, Exclusive: q.Exclusive, Place: q.Place, Locations: f.locations(visit, q.Handle), Log: f.log}
 	return f.serveVisit(ctx, conn, visit, q.Path, o)

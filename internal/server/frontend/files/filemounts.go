@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -597,7 +598,7 @@ func (f *Mounts) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*atol
 			now.stay.Leave()
 		}
 		f.unlist(m) // Another call may have written the list meanwhile.
-		return nil, cmpErr(err, atoll.ErrClosed)
+		return nil, cmp.Or(err, atoll.ErrClosed)
 	}
 	f.wg.Go(func() { f.serve(m, now, nil) })
 	return m.info(), nil
@@ -643,13 +644,6 @@ func (f *Mounts) want(m *fileMount, r mountRecord) (*fuse.Mount, error) {
 	now := m.now
 	m.mu.Unlock()
 	return now, f.note()
-}
-
-func cmpErr(a, b error) error {
-	if a != nil {
-		return a
-	}
-	return b
 }
 
 func (m *fileMount) info() *atollv1.MountInfo {
