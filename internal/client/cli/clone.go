@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,7 +49,7 @@ long as the clone needs it.
 					return a.DidYouMean(ctx, c, s.String(), err)
 				}
 				return a.Show(v, func() {
-					fmt.Fprintf(a.Out, "%s: clone of %s", v.Name, parentOf(v, s.String()))
+					fmt.Fprintf(a.Out, "%s: clone of %s", v.Name, cmp.Or(v.Parent, s.String()))
 					if v.SizeBytes > 0 {
 						fmt.Fprintf(a.Out, ", %s%s", a.Size(v.SizeBytes), a.address(v))
 					}
@@ -99,13 +100,6 @@ func CloneVersion(ctx context.Context, c *api.Client, req *atollv1.CloneVersionR
 		return nil, err
 	}
 	return r, nil
-}
-
-func parentOf(v *atollv1.Volume, or string) string {
-	if v.Parent != "" {
-		return v.Parent
-	}
-	return or
 }
 
 func (a *App) volumeFlatten() *cobra.Command {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -95,12 +96,6 @@ func (a *App) printFindings(findings []*atollv1.Finding, status *atollv1.GetStat
 	}
 }
 
-// serverFindings asks the server for its own.
-func (a *App) serverFindings(ctx context.Context) []*atollv1.Finding {
-	findings, _ := a.askServer(ctx)
-	return findings
-}
-
 // askServer returns the server's findings, or one that says why there are none, and whether
 // a server is there.
 func (a *App) askServer(ctx context.Context) (findings []*atollv1.Finding, there bool) {
@@ -118,16 +113,7 @@ func (a *App) askServer(ctx context.Context) (findings []*atollv1.Finding, there
 	if there = errors.Is(err, atoll.ErrTimeout) || errors.Is(err, atoll.ErrUnavailable); there {
 		fix = "it is running but not responding: check its log, and that a majority of the controllers is up"
 	}
-	return []*atollv1.Finding{{Level: "warn", What: "server: " + err.Error(), Fix: firstNonEmpty(api.Hint(err), fix)}}, there
-}
-
-func firstNonEmpty(s ...string) string {
-	for _, v := range s {
-		if v != "" {
-			return v
-		}
-	}
-	return ""
+	return []*atollv1.Finding{{Level: "warn", What: "server: " + err.Error(), Fix: cmp.Or(api.Hint(err), fix)}}, there
 }
 
 // fsyncFinding measures how long a durable 4 KiB write takes.

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -303,14 +302,4 @@ func (a *App) setProperty(cmd *cobra.Command, name, key, value string) error {
 		_, err := c.Names.SetProperties(ctx, &atollv1.SetPropertiesRequest{Path: volumeName(name), Properties: map[string]string{key: value}})
 		return a.DidYouMean(ctx, c, name, err)
 	})
-}
-
-// sortedKeys lists the keys of a map in order.
-func sortedKeys(m map[string]string) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
 }

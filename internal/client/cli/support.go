@@ -98,7 +98,9 @@ func (b *bundle) secret(kind string, words ...string) {
 // collect asks the server for all it can tell. What cannot be had is noted in the
 // place of it: a bundle is wanted most when something does not work.
 func (a *App) collect(ctx context.Context, b *bundle) {
-	findings := append(machineFindings("."), a.serverFindings(ctx)...)
+	findings := machineFindings(".")
+	server, _ := a.askServer(ctx)
+	findings = append(findings, server...)
 	b.message("doctor.json", &atollv1.DiagnoseResponse{Findings: findings}, nil)
 	for _, f := range []string{"/proc/version", "/proc/meminfo", "/proc/loadavg", "/proc/mounts"} {
 		text, err := os.ReadFile(f)

@@ -132,11 +132,6 @@ func (a *App) volumeCreate() *cobra.Command {
 	return cmd
 }
 
-// listVolumes fetches all volumes.
-func listVolumes(ctx context.Context, c *api.Client) ([]*atollv1.Volume, error) {
-	return listMedia(ctx, c, "")
-}
-
 // listMedia fetches all media of a kind.
 func listMedia(ctx context.Context, c *api.Client, kind string) ([]*atollv1.Volume, error) {
 	var all []*atollv1.Volume

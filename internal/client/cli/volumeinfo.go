@@ -3,6 +3,8 @@ package cli
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -21,7 +23,7 @@ func (a *App) volumeList() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				all, err := listVolumes(ctx, c)
+				all, err := listMedia(ctx, c, "")
 				if err != nil {
 					return err
 				}
@@ -235,7 +237,7 @@ func versionsLine(v *atollv1.Volume) string {
 
 // printMeta prints what is kept beside the volume.
 func (a *App) printMeta(v *atollv1.Volume) {
-	for _, key := range sortedKeys(v.Properties) {
+	for _, key := range slices.Sorted(maps.Keys(v.Properties)) {
 		if name, ok := strings.CutPrefix(key, PropMeta); ok {
 			a.line("meta", "%s = %s", name, v.Properties[key])
 		} else if key != PropSize {

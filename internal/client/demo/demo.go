@@ -33,7 +33,6 @@ type Options struct {
 	Version string
 	Out     io.Writer
 	Err     io.Writer
-	TTY     bool // Out is a terminal
 	Log     *slog.Logger
 }
 
