@@ -260,18 +260,13 @@ func everything(ctx context.Context, c *api.Client, what map[string]*atollv1.Che
 		what[name] = r
 	}
 	for _, kind := range []string{"volume", "fs", "db"} {
-		for req := (&atollv1.ListVolumesRequest{Kind: kind}); ; {
-			r, err := c.Volumes.ListVolumes(ctx, req)
-			if err != nil {
-				return nil, err
-			}
-			for _, v := range r.Volumes {
-				if what[v.Name] == nil {
-					add(v.Name, &atollv1.CheckVolumeRequest{Name: v.Name})
-				}
-			}
-			if req.After = r.Next; req.After == "" {
-				break
+		media, err := listMedia(ctx, c, kind)
+		if err != nil {
+			return nil, err
+		}
+		for _, v := range media {
+			if what[v.Name] == nil {
+				add(v.Name, &atollv1.CheckVolumeRequest{Name: v.Name})
 			}
 		}
 	}

@@ -75,7 +75,7 @@ func (a *App) events(ctx context.Context, c *api.Client, r *atollv1.ListEventsRe
 			all = append(all, e)
 			continue
 		case a.Output != "table":
-			err = client.JSONLines(&a.App, []*atollv1.Event{e})
+			err = a.JSON(e)
 		default:
 			err = a.printEvent(e)
 		}

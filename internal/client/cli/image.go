@@ -312,12 +312,9 @@ func (s *state) measure(ctx context.Context) error {
 	if err := s.disk.ReadAt(ctx, tail, exact); err != nil {
 		return err
 	}
-	for _, b := range tail {
-		if b != 0 {
-			return nil
-		}
+	if host.AllZero(tail) {
+		s.size = exact
 	}
-	s.size = exact
 	return nil
 }
 

@@ -279,14 +279,7 @@ func (a *App) nodeCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if a.Output == "jsonl" {
-					return client.JSONLines(&a.App, r.Nodes)
-				}
-				if a.Output != "table" {
-					return a.JSON(r)
-				}
-				a.printNodes(r.Nodes)
-				return nil
+				return client.ShowList(&a.App, r, r.Nodes, func() { a.printNodes(r.Nodes) })
 			})
 		},
 	})

@@ -136,11 +136,7 @@ func (a *App) printTree(path string, recursive bool, all []*atollv1.Entry) {
 		if e.Public {
 			use = strings.TrimPrefix(use+",public", ",")
 		}
-		owner := e.Owner
-		if owner == "" {
-			owner = "-"
-		}
-		rows = append(rows, []string{e.Kind, owner, size, used, versions, shortTime(e.Created.AsTime()), use, name})
+		rows = append(rows, []string{e.Kind, orDash(e.Owner), size, used, versions, shortTime(e.Created.AsTime()), use, name})
 	}
 	const state = 6
 	headers := []string{"KIND", "OWNER", ">SIZE", ">USED", ">VERSIONS", "CREATED", "STATE", "NAME"}

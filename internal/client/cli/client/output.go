@@ -89,10 +89,15 @@ func (a *App) Show(m proto.Message, table func()) error {
 
 // ShowList is show for an answer that is a list: each of it is a line of jsonl.
 func ShowList[M proto.Message](a *App, m proto.Message, list []M, table func()) error {
-	if a.Output == "jsonl" {
-		return JSONLines(a, list)
+	if a.Output != "jsonl" {
+		return a.Show(m, table)
 	}
-	return a.Show(m, table)
+	for _, item := range list {
+		if err := a.JSON(item); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Plain prints what is no message of the API as JSON.
@@ -106,16 +111,6 @@ func (a *App) Plain(v any) error {
 	}
 	_, err = fmt.Fprintln(a.Out, string(b))
 	return err
-}
-
-// JSONLines prints messages one a line.
-func JSONLines[M proto.Message](a *App, list []M) error {
-	for _, m := range list {
-		if err := a.JSON(m); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // PlainJSON is protojson with 64-bit integers as JSON numbers, as people and jq
