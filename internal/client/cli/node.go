@@ -59,11 +59,19 @@ active again.`,
 				}
 				return a.drainNode(cmd, args[0], args[1], wait, false)
 			}
-			proceed, err := a.reviewReplacement(cmd, args[0], args[1], yes)
+			id, err := nodeID(args[0])
+			if err != nil {
+				return err
+			}
+			path, err := filepath.Abs(args[1])
+			if err != nil {
+				return fmt.Errorf("directory %q: %v: %w", args[1], err, atoll.ErrInvalid)
+			}
+			proceed, err := a.reviewReplacement(cmd, id, path, yes)
 			if err != nil || !proceed {
 				return err
 			}
-			heir, err := a.addReplacement(cmd, args[0], args[1], class)
+			heir, err := a.addReplacement(cmd, id, path, class)
 			if err != nil {
 				return err
 			}
@@ -147,17 +155,9 @@ func (a *App) setNode(cmd *cobra.Command, id, state, heir string, remove bool) (
 }
 
 // reviewReplacement prints the server's warnings about a replacement, and reports whether to go on.
-func (a *App) reviewReplacement(cmd *cobra.Command, old, dir string, yes bool) (bool, error) {
-	id, err := nodeID(old)
-	if err != nil {
-		return false, err
-	}
-	path, err := filepath.Abs(dir)
-	if err != nil {
-		return false, fmt.Errorf("directory %q: %v: %w", dir, err, atoll.ErrInvalid)
-	}
+func (a *App) reviewReplacement(cmd *cobra.Command, id uint32, path string, yes bool) (bool, error) {
 	var r *atollv1.ListReplacementWarningsResponse
-	err = a.Call(cmd, func(ctx context.Context, c *api.Client) (err error) {
+	err := a.Call(cmd, func(ctx context.Context, c *api.Client) (err error) {
 		r, err = c.Cluster.ListReplacementWarnings(ctx, &atollv1.ListReplacementWarningsRequest{Id: id, Path: path})
 		return err
 	})
@@ -177,15 +177,7 @@ func (a *App) reviewReplacement(cmd *cobra.Command, old, dir string, yes bool) (
 }
 
 // addReplacement adds the disk that is to replace a node, unless an earlier attempt has, and returns its node.
-func (a *App) addReplacement(cmd *cobra.Command, old, dir, class string) (heir uint32, err error) {
-	id, err := nodeID(old)
-	if err != nil {
-		return 0, err
-	}
-	path, err := filepath.Abs(dir)
-	if err != nil {
-		return 0, fmt.Errorf("directory %q: %v: %w", dir, err, atoll.ErrInvalid)
-	}
+func (a *App) addReplacement(cmd *cobra.Command, id uint32, path, class string) (heir uint32, err error) {
 	err = a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Cluster.ListNodes(ctx, &atollv1.ListNodesRequest{})
 		if err != nil {
