@@ -59,10 +59,7 @@ func (c *Catalog) AlertLog(ctx context.Context) (l AlertLog, err error) {
 func (c *Catalog) SaveAlertLog(ctx context.Context, l *AlertLog) error {
 	ctx, done := bound(ctx)
 	defer done()
-	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
-		If: []Cmp{{Key: keyAlerts, Rev: l.Rev}}, Then: []Op{{Key: keyAlerts, Value: encode(w, l)}}, Read: []string{keyAlerts},
-	})
+	res, ok, err := c.putAt(ctx, keyAlerts, l.Rev, l)
 	if err == nil && !ok {
 		err = atoll.ErrConflict
 	}

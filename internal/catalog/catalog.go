@@ -116,12 +116,7 @@ func (c *Catalog) Init(ctx context.Context, want Cluster) (Cluster, error) {
 	if want.Created.IsZero() {
 		want.Created = now()
 	}
-	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
-		If:   []Cmp{{Key: keyCluster}},
-		Then: []Op{{Key: keyCluster, Value: encode(w, want)}},
-		Read: []string{keyCluster},
-	})
+	res, ok, err := c.putAt(ctx, keyCluster, 0, want)
 	switch {
 	case err != nil:
 		return Cluster{}, fmt.Errorf("record cluster %v: %w", want.ID, err)

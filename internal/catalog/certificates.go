@@ -155,7 +155,7 @@ func (c *Catalog) dropCertificates(ctx context.Context) error {
 			continue
 		}
 		key := certPrefix + subject
-		if _, _, err := c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: old.Rev}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}}); err != nil {
+		if _, err := c.deleteAt(ctx, key, old.Rev); err != nil {
 			return fmt.Errorf("forget certificate of %s, which has expired: %w", subject, err)
 		}
 	}

@@ -108,7 +108,7 @@ func (c *Catalog) Abdicate(ctx context.Context, s *Session, name string) error {
 		if err = decode(got[0], &by); err != nil || by.Process != s.ID() {
 			return err
 		}
-		_, _, err = c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: got[0].Mod}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
+		_, err = c.deleteAt(ctx, key, got[0].Mod)
 	}
 	if err != nil {
 		return fmt.Errorf("resign as %s: %w", name, err)
@@ -126,11 +126,7 @@ func (l *Leadership) Lost() <-chan struct{} { return l.s.Lost() }
 func (l *Leadership) Resign(ctx context.Context) error {
 	ctx, done := bound(ctx)
 	defer done()
-	_, _, err := l.c.commit(ctx, "", Txn{
-		If:   []Cmp{{Key: l.key, Rev: l.rev}},
-		Then: []Op{{Key: l.key, Delete: true}},
-		Read: []string{l.key},
-	})
+	_, err := l.c.deleteAt(ctx, l.key, l.rev)
 	if err != nil {
 		return fmt.Errorf("resign %s: %w", strings.TrimPrefix(l.key, electPrefix), err)
 	}

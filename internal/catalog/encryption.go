@@ -87,10 +87,7 @@ func (c *Catalog) EnableEncryption(ctx context.Context, id crypt.KeyID) (Encrypt
 func (c *Catalog) putEncryption(ctx context.Context, e Encryption) error {
 	ctx, done := bound(ctx)
 	defer done()
-	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
-		If: []Cmp{{Key: keyEncryption, Rev: e.Rev}}, Then: []Op{{Key: keyEncryption, Value: encode(w, e)}}, Read: []string{keyEncryption},
-	})
+	res, ok, err := c.putAt(ctx, keyEncryption, e.Rev, e)
 	if err != nil {
 		return err
 	}

@@ -43,14 +43,7 @@ func (c *Catalog) SetGarbage(ctx context.Context, id atoll.MediumID, bytes int64
 
 // ClearGarbage removes what SetGarbage recorded. It writes only if there is something.
 func (c *Catalog) ClearGarbage(ctx context.Context, id atoll.MediumID) error {
-	ctx, done := bound(ctx)
-	defer done()
-	key := garbagePrefix + id.String()
-	got, err := c.read(ctx, key)
-	if err == nil && got[0].Mod != 0 {
-		_, _, err = c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: got[0].Mod}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
-	}
-	if err != nil {
+	if _, err := c.deleteIfPresent(ctx, garbagePrefix+id.String()); err != nil {
 		return fmt.Errorf("clear the garbage record of medium %v: %w", id, err)
 	}
 	return nil

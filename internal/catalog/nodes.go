@@ -404,12 +404,7 @@ func (c *Catalog) setNode(ctx context.Context, id atoll.NodeID, state NodeState,
 // replaceKey writes a record if its key is as it was read, and waits for the
 // state to show it.
 func (c *Catalog) replaceKey(ctx context.Context, old KeyValue, record any) (bool, error) {
-	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
-		If:   []Cmp{{Key: old.Key, Rev: old.Mod}},
-		Then: []Op{{Key: old.Key, Value: encode(w, record)}},
-		Read: []string{old.Key},
-	})
+	res, ok, err := c.putAt(ctx, old.Key, old.Mod, record)
 	if ok {
 		c.await(ctx, res.Rev)
 	}

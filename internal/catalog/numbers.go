@@ -64,10 +64,7 @@ func (c *Catalog) reserveNumbers(ctx context.Context, n uint64) (uint64, error) 
 				return 0, err
 			}
 		}
-		w := c.mark()
-		res, ok, err := c.commit(ctx, w, Txn{
-			If: []Cmp{{Key: keyLastEntry, Rev: counter.Mod}}, Then: []Op{{Key: keyLastEntry, Value: encode(w, last+n)}}, Read: []string{keyLastEntry},
-		})
+		res, ok, err := c.putAt(ctx, keyLastEntry, counter.Mod, last+n)
 		if err != nil || ok {
 			return last + 1, err
 		}

@@ -100,8 +100,7 @@ func (c *Catalog) NoteSchedule(ctx context.Context, s Schedule, followed map[str
 		}
 	}
 	s.Last, s.NotBefore = last, notBefore
-	key, w := scheduleKey(s.Medium), c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: key, Rev: s.Rev}}, Then: []Op{{Key: key, Value: encode(w, s)}}, Read: []string{key}})
+	res, ok, err := c.putAt(ctx, scheduleKey(s.Medium), s.Rev, s)
 	if err == nil && !ok {
 		err = atoll.ErrConflict
 	}

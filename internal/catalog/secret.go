@@ -20,12 +20,8 @@ func (c *Catalog) Secret(ctx context.Context, name string) ([]byte, error) {
 	defer done()
 	var fresh [secretBytes]byte
 	c.random.fill(fresh[:])
-	w, key := c.mark(), secretPrefix+name
-	res, ok, err := c.commit(ctx, w, Txn{
-		If:   []Cmp{{Key: key}},
-		Then: []Op{{Key: key, Value: encode(w, fresh[:])}},
-		Read: []string{key},
-	})
+	key := secretPrefix + name
+	res, ok, err := c.putAt(ctx, key, 0, fresh[:])
 	if err != nil {
 		return nil, fmt.Errorf("shared secret %s: %w", name, err)
 	}

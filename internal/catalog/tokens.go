@@ -30,12 +30,7 @@ func (c *Catalog) AddToken(ctx context.Context, rec pki.TokenRecord) error {
 	if valid >= maxTokens {
 		return fmt.Errorf("record join token %s: %d are unused; revoke some or let them expire: %w", rec.ID, valid, atoll.ErrTooLarge)
 	}
-	w := c.mark()
-	_, ok, err := c.commit(ctx, w, Txn{
-		If:   []Cmp{{Key: tokenKey(rec.ID)}},
-		Then: []Op{{Key: tokenKey(rec.ID), Value: encode(w, rec)}},
-		Read: []string{tokenKey(rec.ID)},
-	})
+	_, ok, err := c.putAt(ctx, tokenKey(rec.ID), 0, rec)
 	if err == nil && !ok {
 		err = atoll.ErrExist
 	}
@@ -67,14 +62,7 @@ func (c *Catalog) DropToken(ctx context.Context, id string) error {
 	if err := checkToken(id); err != nil {
 		return err
 	}
-	ctx, done := bound(ctx)
-	defer done()
-	key := tokenKey(id)
-	got, err := c.read(ctx, key)
-	if err == nil && got[0].Mod != 0 {
-		_, _, err = c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: got[0].Mod}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
-	}
-	if err != nil {
+	if _, err := c.deleteIfPresent(ctx, tokenKey(id)); err != nil {
 		return fmt.Errorf("drop join token %s: %w", id, err)
 	}
 	return nil
@@ -107,19 +95,14 @@ func (c *Catalog) UseToken(ctx context.Context, t pki.Token, now time.Time) (pki
 	}
 	// The transaction puts a mark in the place of the record before that goes, so that
 	// a lost answer can be told from another joiner's success.
-	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
-		If:   []Cmp{{Key: key, Rev: got[0].Mod}},
-		Then: []Op{{Key: key, Value: encode(w, pki.TokenRecord{ID: t.ID, Expires: rec.Created})}},
-		Read: []string{key},
-	})
+	res, ok, err := c.putAt(ctx, key, got[0].Mod, pki.TokenRecord{ID: t.ID, Expires: rec.Created})
 	if err != nil {
 		return rec, fmt.Errorf("use join token %s: %w", t.ID, err)
 	}
 	if !ok {
 		return rec, unknown
 	}
-	_, _, err = c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: res.Rev}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
+	_, err = c.deleteAt(ctx, key, res.Rev)
 	if err != nil {
 		c.log.WarnContext(ctx, "used join token not removed; it cannot be used again", "token", t.ID, "err", err)
 	}

@@ -158,10 +158,7 @@ func (c *Catalog) stay(ctx context.Context, kv KeyValue) (KeyValue, error) {
 		return kv, err
 	}
 	d.Leaving = false
-	w := c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{
-		If: []Cmp{{Key: kv.Key, Rev: kv.Mod}}, Then: []Op{{Key: kv.Key, Value: encode(w, d)}}, Read: []string{kv.Key},
-	})
+	res, ok, err := c.putAt(ctx, kv.Key, kv.Mod, d)
 	if err != nil || !ok {
 		return KeyValue{}, err
 	}
@@ -311,8 +308,7 @@ func (c *Catalog) tryRemove(ctx context.Context, path string) (bool, error) {
 		_, serr := c.stay(ctx, KeyValue{Key: key, Value: encode(w, d), Mod: res.Rev})
 		return false, errors.Join(cmp.Or(err, full), serr)
 	}
-	_, ok, err = c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: res.Rev}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
-	return ok, err
+	return c.deleteAt(ctx, key, res.Rev)
 }
 
 // Entry returns what a path stands for; "" is the root of the tree. ErrNotExist.
@@ -387,8 +383,7 @@ func (c *Catalog) SetDirectoryOwner(ctx context.Context, path, owner string) (Di
 		}
 		d := *e.Dir
 		d.Owner = owner
-		w := c.mark()
-		res, ok, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: dirKey(path), Rev: d.Rev}}, Then: []Op{{Key: dirKey(path), Value: encode(w, d)}}, Read: []string{dirKey(path)}})
+		res, ok, err := c.putAt(ctx, dirKey(path), d.Rev, d)
 		if err != nil {
 			return Directory{}, fmt.Errorf("change owner of %q: %w", path, err)
 		}

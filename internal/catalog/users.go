@@ -133,8 +133,7 @@ func (c *Catalog) UpdateUser(ctx context.Context, u User) (User, error) {
 func (c *Catalog) putUser(ctx context.Context, u User) (User, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	key, w := userKey(u.Name), c.mark()
-	res, ok, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: key, Rev: u.Rev}}, Then: []Op{{Key: key, Value: encode(w, u)}}, Read: []string{key}})
+	res, ok, err := c.putAt(ctx, userKey(u.Name), u.Rev, u)
 	if err == nil && !ok {
 		err = atoll.ErrConflict
 		if u.Rev == 0 {
@@ -211,15 +210,9 @@ func (c *Catalog) RemoveUser(ctx context.Context, name string) error {
 	if err := CheckUserName(name); err != nil {
 		return err
 	}
-	ctx, done := bound(ctx)
-	defer done()
-	key := userKey(name)
-	got, err := c.read(ctx, key)
-	if err == nil && got[0].Mod == 0 {
+	found, err := c.deleteIfPresent(ctx, userKey(name))
+	if err == nil && !found {
 		err = atoll.ErrNotExist
-	}
-	if err == nil {
-		_, _, err = c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: got[0].Mod}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
 	}
 	if err != nil {
 		return fmt.Errorf("remove user %q: %w", name, err)
