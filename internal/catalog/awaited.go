@@ -12,7 +12,8 @@ import (
 func (c *Catalog) AwaitNode(ctx context.Context, id atoll.NodeID, host string) error {
 	ctx, done := bound(ctx)
 	defer done()
-	last, rev, err := c.last(ctx, keyLastNode)
+	var last uint32
+	rev, err := c.readOptional(ctx, keyLastNode, &last)
 	if err != nil {
 		return fmt.Errorf("await node %v: %w", id, err)
 	}

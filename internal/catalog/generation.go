@@ -12,12 +12,7 @@ const keyGeneration = statePrefix + "generation"
 // Generation tells the catalogs of one cluster apart: it is 0 for the original, and each
 // restore makes a catalog with a higher one.
 func Generation(ctx context.Context, store KV) (generation int64, err error) {
-	ctx, done := bound(ctx)
-	defer done()
-	got, err := (&Catalog{kv: store}).read(ctx, keyGeneration)
-	if err == nil && got[0].Mod != 0 {
-		err = decode(got[0], &generation)
-	}
+	_, err = (&Catalog{kv: store}).readOptional(ctx, keyGeneration, &generation)
 	if err != nil {
 		return 0, fmt.Errorf("read the catalog's generation: %w", err)
 	}

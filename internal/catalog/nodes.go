@@ -48,7 +48,8 @@ func (c *Catalog) RegisterNode(ctx context.Context, s *Session, n Node) (Node, e
 
 // newNode gives a disk its number; false if another was faster.
 func (c *Catalog) newNode(ctx context.Context, s *Session, n Node) (Node, bool, error) {
-	last, rev, err := c.last(ctx, keyLastNode)
+	var last uint32
+	rev, err := c.readOptional(ctx, keyLastNode, &last)
 	if err != nil {
 		return Node{}, false, err
 	}
@@ -370,35 +371,22 @@ func (c *Catalog) setNode(ctx context.Context, id atoll.NodeID, state NodeState,
 	if !slices.Contains([]NodeState{NodeActive, NodeDraining, NodeRemoved}, state) {
 		return fmt.Errorf("set state of node %v to %q: %w", id, state, atoll.ErrInvalid)
 	}
-	ctx, done := bound(ctx)
-	defer done()
-	for range maxRaces {
-		got, err := c.read(ctx, nodeKey(id))
-		if err != nil {
-			return fmt.Errorf("set state of node %v: %w", id, err)
-		}
-		if got[0].Mod == 0 {
-			return fmt.Errorf("set state of node %v: %w", id, atoll.ErrNotExist)
-		}
-		n, err := decodeNode(got[0])
+	_, err := changeRecord(ctx, c, nodeKey(id), nil, func(n *Node, found bool) (bool, error) {
 		switch {
-		case err != nil:
-			return fmt.Errorf("set state of node %v: %w", id, err)
+		case !found:
+			return false, atoll.ErrNotExist
 		case n.State == state && n.Heir == heir && n.Remove == remove:
-			return nil
+			return false, nil
 		case n.State == NodeRemoved:
-			return fmt.Errorf("set state of node %v: it was removed: %w", id, atoll.ErrInvalid)
+			return false, fmt.Errorf("it was removed: %w", atoll.ErrInvalid)
 		}
 		n.State, n.Heir, n.Remove = state, heir, remove
-		ok, err := c.replaceKey(ctx, got[0], n)
-		if err != nil {
-			return fmt.Errorf("set state of node %v: %w", id, err)
-		}
-		if ok {
-			return nil
-		}
+		return true, nil
+	})
+	if err != nil {
+		return fmt.Errorf("set state of node %v: %w", id, err)
 	}
-	return fmt.Errorf("set state of node %v: %w", id, atoll.ErrConflict)
+	return nil
 }
 
 // replaceKey writes a record if its key is as it was read, and waits for the
@@ -409,13 +397,4 @@ func (c *Catalog) replaceKey(ctx context.Context, old KeyValue, record any) (boo
 		c.await(ctx, res.Rev)
 	}
 	return ok, err
-}
-
-// last reads a counter.
-func (c *Catalog) last(ctx context.Context, key string) (n uint32, rev int64, err error) {
-	got, err := c.read(ctx, key)
-	if err != nil || got[0].Mod == 0 {
-		return 0, 0, err
-	}
-	return n, got[0].Mod, decode(got[0], &n)
 }

@@ -31,21 +31,16 @@ func (c *Catalog) SetSchedule(ctx context.Context, id atoll.MediumID, spec strin
 	defer done()
 	key := scheduleKey(id)
 	for range maxRaces {
-		got, err := c.read(ctx, key)
+		s := Schedule{Medium: id}
+		rev, err := c.readOptional(ctx, key, &s)
 		if err != nil {
 			return fmt.Errorf("set schedule of medium %v: %w", id, err)
 		}
-		s := Schedule{Medium: id}
-		if got[0].Mod != 0 {
-			if err := decode(got[0], &s); err != nil {
-				return fmt.Errorf("set schedule of medium %v: %w", id, err)
-			}
-		}
 		s.Spec, s.NotBefore = spec, time.Time{}
 		w := c.mark()
-		t := Txn{If: []Cmp{{Key: key, Rev: got[0].Mod}}, Then: []Op{{Key: key, Value: encode(w, s)}}, Read: []string{key}}
+		t := Txn{If: []Cmp{{Key: key, Rev: rev}}, Then: []Op{{Key: key, Value: encode(w, s)}}, Read: []string{key}}
 		if spec == "" {
-			if got[0].Mod == 0 {
+			if rev == 0 {
 				return nil
 			}
 			w, t.Then = "", []Op{{Key: key, Delete: true}}

@@ -90,12 +90,9 @@ func (c *Catalog) VersionBytes(ctx context.Context) (sum int64, err error) {
 // hand lists the writes by which a medium's usage goes over to another user.
 func (c *Catalog) hand(ctx context.Context, w string, id atoll.MediumID, from, to string) ([]Op, error) {
 	old := usageKey(from, id)
-	got, err := c.read(ctx, old)
-	if err != nil || got[0].Mod == 0 {
-		return nil, err
-	}
 	var u Usage
-	if err := decode(got[0], &u); err != nil {
+	rev, err := c.readOptional(ctx, old, &u)
+	if err != nil || rev == 0 {
 		return nil, err
 	}
 	return []Op{{Key: old, Delete: true}, {Key: usageKey(to, id), Value: encode(w, u)}}, nil
