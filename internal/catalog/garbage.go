@@ -51,23 +51,9 @@ func (c *Catalog) ClearGarbage(ctx context.Context, id atoll.MediumID) error {
 
 // Garbage returns what SetGarbage recorded, for at most 4096 media.
 func (c *Catalog) Garbage(ctx context.Context) (map[atoll.MediumID]int64, error) {
-	ctx, done := bound(ctx)
-	defer done()
-	kvs, _, err := c.scan(ctx, garbagePrefix, "", maxGarbage)
+	out, err := c.bytesByMedium(ctx, garbagePrefix, maxGarbage)
 	if err != nil {
 		return nil, fmt.Errorf("list closed media with garbage: %w", err)
-	}
-	out := make(map[atoll.MediumID]int64, len(kvs))
-	for _, kv := range kvs {
-		id, err := atoll.ParseMediumID(kv.Key[len(garbagePrefix):])
-		var u Usage
-		if err == nil {
-			err = decode(kv, &u)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("list closed media with garbage: %w", err)
-		}
-		out[id] = u.Bytes
 	}
 	return out, nil
 }

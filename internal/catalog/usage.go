@@ -44,13 +44,22 @@ func (c *Catalog) ReportUsage(ctx context.Context, m Medium, u Usage) error {
 // Usages returns what the media of a user take, those in the trash, too, as far as
 // it was told.
 func (c *Catalog) Usages(ctx context.Context, user string) (map[atoll.MediumID]int64, error) {
-	ctx, done := bound(ctx)
-	defer done()
 	prefix := usageKey(user, 0)
 	prefix = prefix[:strings.LastIndexByte(prefix, '/')+1]
-	kvs, _, err := c.scan(ctx, prefix, "", 0)
+	out, err := c.bytesByMedium(ctx, prefix, 0)
 	if err != nil {
 		return nil, fmt.Errorf("sum up what user %q has: %w", user, err)
+	}
+	return out, nil
+}
+
+// bytesByMedium reads the Usage records whose keys are prefix and a medium's ID. A limit of 0 reads all.
+func (c *Catalog) bytesByMedium(ctx context.Context, prefix string, limit int) (map[atoll.MediumID]int64, error) {
+	ctx, done := bound(ctx)
+	defer done()
+	kvs, _, err := c.scan(ctx, prefix, "", limit)
+	if err != nil {
+		return nil, err
 	}
 	out := make(map[atoll.MediumID]int64, len(kvs))
 	for _, kv := range kvs {
@@ -60,7 +69,7 @@ func (c *Catalog) Usages(ctx context.Context, user string) (map[atoll.MediumID]i
 			err = decode(kv, &u)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("sum up what user %q has: %w", user, err)
+			return nil, err
 		}
 		out[id] = u.Bytes
 	}
