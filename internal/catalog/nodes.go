@@ -267,16 +267,11 @@ func layoutOf(r NodeReport) (sum uint64) {
 // SetNodeState says what is wanted of a node. ErrNotExist; ErrInvalid for an
 // unknown state and for any change of a removed node.
 func (c *Catalog) SetNodeState(ctx context.Context, id atoll.NodeID, state NodeState) error {
-	return c.SetNode(ctx, id, state, 0)
+	return c.setNode(ctx, id, state, 0, false)
 }
 
-// SetNode is SetNodeState, and names the node that is to take the place of one
-// that is drained, where that can be; 0 for any.
-func (c *Catalog) SetNode(ctx context.Context, id atoll.NodeID, state NodeState, heir atoll.NodeID) error {
-	return c.setNode(ctx, id, state, heir, false)
-}
-
-// DrainNode makes a node a draining one, as SetNode does. With remove, it sets Node.Remove. A drain that is
+// DrainNode makes a node a draining one. heir is to take its place where that can be; 0 means any node.
+// With remove, it sets Node.Remove. A drain that is
 // under way keeps its heir unless another is named, and stays one that ends in removal.
 // An heir on standby becomes active in the same transaction. The number of active nodes thus never rises, which in
 // a small cluster would lead to larger copysets that need both nodes.
@@ -365,9 +360,6 @@ func (c *Catalog) RemoveDrained(ctx context.Context, id atoll.NodeID) error {
 }
 
 func (c *Catalog) setNode(ctx context.Context, id atoll.NodeID, state NodeState, heir atoll.NodeID, remove bool) error {
-	if state != NodeDraining {
-		heir = 0
-	}
 	if !slices.Contains([]NodeState{NodeActive, NodeDraining, NodeRemoved}, state) {
 		return fmt.Errorf("set state of node %v to %q: %w", id, state, atoll.ErrInvalid)
 	}

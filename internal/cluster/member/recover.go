@@ -198,7 +198,7 @@ func removeHosts(ctx context.Context, cat *catalog.Catalog, hosts []string, self
 			if n.Member == self {
 				return fmt.Errorf("lost host %q is this server: %w", name, atoll.ErrInvalid)
 			}
-			if err := cat.SetNode(ctx, n.ID, catalog.NodeRemoved, 0); err != nil {
+			if err := cat.SetNodeState(ctx, n.ID, catalog.NodeRemoved); err != nil {
 				return err
 			}
 		}
