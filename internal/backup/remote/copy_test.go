@@ -170,8 +170,9 @@ func TestListAndChoiceOfBase(t *testing.T) {
 	if got := must(r.Stat(ctx, first.ID))(t); !reflect.DeepEqual(got, first.Copy) {
 		t.Errorf("Stat: %+v", got)
 	}
-	if forgotten := must(r.Retain(ctx, testMedium, 1))(t); len(forgotten) != 2 || len(must(r.List(ctx, ""))(t)) != 2 {
-		t.Errorf("forgot %v", forgotten)
+	check(t, forgetOlder(ctx, r, 1))
+	if left := must(r.List(ctx, ""))(t); len(left) != 2 {
+		t.Errorf("listed %+v", left)
 	}
 	must(r.Prune(ctx, PruneOptions{}))(t)
 	check(t, allRestore(r, v1.history))
@@ -193,7 +194,7 @@ func TestPruneRewritesMostlyUnusedPacks(t *testing.T) {
 			}
 		})
 		copyOf(t, r, v)
-		must(r.Retain(t.Context(), testMedium, 1))(t)
+		check(t, forgetOlder(t.Context(), r, 1))
 		if pruned := must(r.Prune(t.Context(), PruneOptions{Medium: testMedium}))(t); pruned.Rewritten != 2 || store.size("") > v.Size()+v.Size()/100 {
 			t.Fatalf("%d bytes for a medium of %d after %+v", store.size(""), v.Size(), pruned)
 		}
@@ -269,9 +270,9 @@ func TestStaleWriter(t *testing.T) {
 					if op == "put" && puts.Add(1) == step {
 						store.age(pause)
 						_, copyErr := r.on(store).Copy(ctx, successor, successor.options())
-						_, retainErr := r.on(store).Retain(ctx, testMedium, 1)
+						forgetErr := forgetOlder(ctx, r.on(store), 1)
 						_, pruneErr := r.on(store).Prune(ctx, PruneOptions{})
-						if err := errors.Join(copyErr, retainErr, pruneErr); err != nil {
+						if err := errors.Join(copyErr, forgetErr, pruneErr); err != nil {
 							t.Error(err)
 						}
 					}
@@ -341,8 +342,6 @@ func TestBadInput(t *testing.T) {
 	for _, id := range []string{"", "x", "../atoll-remote", strings.Repeat("0", 24) + "-1-1"} {
 		wantError(t, r.Forget(ctx, id), atoll.ErrInvalid)
 	}
-	_, err = r.Retain(ctx, testMedium, 0)
-	wantError(t, err, atoll.ErrInvalid)
 	if copies := must(r.List(ctx, ""))(t); len(copies) != 0 {
 		t.Errorf("listed %+v", copies)
 	}

@@ -168,8 +168,7 @@ func interleave(t *testing.T, seed uint64) {
 		if round == 0 && seed%3 == 0 {
 			return r.Forget(ctx, first.ID)
 		}
-		_, err := r.Retain(ctx, testMedium, 1)
-		return err
+		return forgetOlder(ctx, r, 1)
 	}
 	read := func(r *Remote, round int) error {
 		if round%2 == 0 {

@@ -72,7 +72,7 @@ func TestDamageToEveryObject(t *testing.T) {
 				check(t, allRestore(r.on(repaired), v1.history))
 
 				check(t, restores(r, copyOf(t, r, v4).ID, v4))
-				must(r.Retain(ctx, testMedium, 1))(t)
+				check(t, forgetOlder(ctx, r, 1))
 				must(r.Prune(ctx, PruneOptions{}))(t)
 				must(r.Verify(ctx, VerifyOptions{ReadData: true}))(t)
 				if notes := store.names(damagePrefix); len(notes) > 0 {
@@ -97,7 +97,7 @@ func TestCopyFindsLossesOfASmallBase(t *testing.T) {
 	}
 }
 
-func TestRetainKeepsASoundCopy(t *testing.T) {
+func TestFailedRestoreMarksItsCopy(t *testing.T) {
 	store := newMemory()
 	r, v := create(t, store, nil), firstVersion(4)
 	sound, before := copyOf(t, r, v), store.clone()
@@ -108,8 +108,8 @@ func TestRetainKeepsASoundCopy(t *testing.T) {
 		}
 	}
 	wantError(t, restores(r, damaged.ID, v), atoll.ErrCorrupt)
-	if forgotten := must(r.Retain(t.Context(), testMedium, 1))(t); len(forgotten) != 0 {
-		t.Errorf("forgot %v", forgotten)
+	if copies := must(r.List(t.Context(), testMedium))(t); len(copies) != 2 || !copies[1].Damaged {
+		t.Errorf("listed %+v", copies)
 	}
 	check(t, restores(r, sound.ID, v))
 }
@@ -121,7 +121,7 @@ func TestPruneReadsBackBeforeItDeletes(t *testing.T) {
 	v2 := v1.next(func(v *version) { v.write(0, 6) })
 	copyOf(t, r, v1)
 	copyOf(t, r, v2)
-	must(r.Retain(t.Context(), testMedium, 1))(t)
+	check(t, forgetOlder(t.Context(), r, 1))
 	spoiling := hooked{store, func(op, name string, request func() error) error {
 		err := request()
 		if op == "put" {

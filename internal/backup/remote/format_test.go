@@ -40,7 +40,7 @@ func TestGoldenStores(t *testing.T) {
 			for _, v := range []*version{v1, v2, v3} {
 				copyOf(t, r, v)
 			}
-			must(r.Retain(ctx, testMedium, 2))(t)
+			check(t, forgetOlder(ctx, r, 2))
 			must(r.Prune(ctx, PruneOptions{}))(t)
 			r.packPages, r.workers = 1, 1
 			_, err := r.on(stopAfter(store, 1)).Copy(ctx, v4, v4.options())

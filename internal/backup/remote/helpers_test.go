@@ -378,6 +378,15 @@ func (r *Remote) on(store objstore.Store) *Remote {
 	return &other
 }
 
+// forgetOlder forgets all but the newest keep copies of testMedium.
+func forgetOlder(ctx context.Context, r *Remote, keep int) error {
+	copies, err := r.List(ctx, testMedium)
+	for i := 0; i < len(copies)-keep && err == nil; i++ {
+		err = r.Forget(ctx, copies[i].ID)
+	}
+	return err
+}
+
 func copyOf(t testing.TB, r *Remote, v *version) CopyResult {
 	t.Helper()
 	return must(r.Copy(context.Background(), v, v.options()))(t)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-
-	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // List returns the copies of a medium, or of all for "", each medium's oldest first.
@@ -53,29 +51,4 @@ func (r *Remote) Forget(ctx context.Context, id string) error {
 		return err
 	}
 	return r.store.Delete(ctx, parsed.name(stageCopy))
-}
-
-// Retain forgets the copies of a medium that are older than its newest keep undamaged ones, and
-// returns their IDs. keep is at least 1.
-func (r *Remote) Retain(ctx context.Context, medium string, keep int) ([]string, error) {
-	if medium == "" || keep < 1 {
-		return nil, fmt.Errorf("retention needs a medium, and keeps at least one copy: %w", atoll.ErrInvalid)
-	}
-	copies, err := r.List(ctx, medium)
-	if err != nil {
-		return nil, err
-	}
-	for ; keep > 0 && len(copies) > 0; copies = copies[:len(copies)-1] {
-		if !copies[len(copies)-1].Damaged {
-			keep--
-		}
-	}
-	var forgotten []string
-	for _, c := range copies {
-		if err := r.Forget(ctx, c.ID); err != nil {
-			return forgotten, err
-		}
-		forgotten = append(forgotten, c.ID)
-	}
-	return forgotten, nil
 }

@@ -27,20 +27,20 @@ func TestEveryCopyOfADamagedPackIsNoted(t *testing.T) {
 				pack = packs[1]
 			}
 			flip(store, pack, len(store.objects[pack])-1)
-			keep := 1
 			switch finder {
 			case "copy":
 				delete(store.objects, pack)
 				copyOf(t, r, v.next(func(*version) {}))
-				keep++
 			case "restore":
 				wantError(t, restores(r, last.ID, v), atoll.ErrCorrupt)
 			case "prune":
 				_, err := r.Prune(ctx, PruneOptions{})
 				wantError(t, err, atoll.ErrCorrupt)
 			}
-			if forgotten := must(r.Retain(ctx, testMedium, keep))(t); len(forgotten) > 0 {
-				t.Fatalf("forgot %v", forgotten)
+			for _, c := range must(r.List(ctx, testMedium))(t)[1:3] { // These two copies need the pack.
+				if !c.Damaged {
+					t.Fatalf("copy %s is not marked as damaged", c.Version)
+				}
 			}
 			check(t, restores(r, intact.ID, v.history["v1"]))
 		})

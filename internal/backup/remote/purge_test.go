@@ -30,7 +30,7 @@ func purgeDeleted(t *testing.T, server *s3test.Server, lock bool) {
 	copyOf(t, r, v)
 	v = v.next(func(v *version) { v.write(0, 64) })
 	id := copyOf(t, r, v).ID
-	must(r.Retain(ctx, testMedium, 1))(t)
+	check(t, forgetOlder(ctx, r, 1))
 	deleted := must(r.Prune(ctx, PruneOptions{}))(t).Freed
 	const foreign = indexPrefix + "of-another-program"
 	check(t, store.Put(ctx, foreign, []byte("x")))

@@ -86,7 +86,7 @@ func lifeCycle(t *testing.T, c objstore.Config) {
 		_, err := r.Copy(ctx, v, v.options())
 		prune.Wait()
 		check(t, err)
-		must(r.Retain(ctx, testMedium, 2))(t)
+		check(t, forgetOlder(ctx, r, 2))
 		v = v.mutate(random).next(func(v *version) { v.write(random.Uint64N(40), 28) })
 	}
 	must(r.Prune(ctx, PruneOptions{}))(t)
