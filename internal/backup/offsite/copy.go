@@ -134,7 +134,7 @@ func (r *Runner) liveMedium(ctx context.Context, j *job) (catalog.Medium, error)
 
 // explain notes what a user may not expect of a copy.
 func (r *Runner) explain(j *job, result remote.CopyResult) {
-	before := r.cat.State().RemoteCopies[catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}].Last
+	before := r.copyState(j).Last
 	if result.Base == "" && result.Read > 0 && before.Version != 0 {
 		j.note("copied in full: no version is left both here and in the store to compare with")
 	}
