@@ -86,16 +86,16 @@ func (r *Reader) blockEnd(ctx context.Context, of run, number uint32) (uint64, e
 func (r *Reader) block(ctx context.Context, of run, number uint32) ([]extent, error) {
 	return cached(ctx, r.cache, blockKey{of.runID, number}, func() ([]extent, int, error) {
 		m, expected := r.from.id.medium, int(min(of.Extents, blockExtents))
-		name := m.blockName(of.runID, number)
-		body, err := r.remote.get(ctx, kindIndex, name, 8*expected)
+		body, err := r.remote.readBlock(ctx, m, of, number)
 		if err != nil {
-			return nil, 0, asDamage(err, m.runDamage(of.runID))
+			return nil, 0, err
 		}
 		block, d := make([]extent, 0, expected), extentDecoder{data: body}
 		for d.more() && len(block) < blockExtents {
 			block = append(block, d.next())
 		}
 		if d.bad || d.more() || len(block) == 0 || slices.ContainsFunc(block, extent.unsent) {
+			name := m.blockName(of.runID, number)
 			return nil, 0, asDamage(fmt.Errorf("read %s: malformed extent: %w", name, atoll.ErrCorrupt), m.runDamage(of.runID))
 		}
 		return block, cap(block) * extentBytes, nil
