@@ -84,8 +84,6 @@ type declaration interface {
 	declared() rules
 	// load sets its field of s to the record's value, or the default.
 	load(m *catalog.Medium, s *Settings)
-	// validate checks its field of s.
-	validate(s *Settings) error
 	// create stores its field of s in a new record, which is a clone's if parent is not nil.
 	create(m, parent *catalog.Medium, s *Settings) error
 	// change stores its field of s if that differs from old.
@@ -109,6 +107,7 @@ func (d *typed[T]) load(m *catalog.Medium, s *Settings) {
 	}
 }
 
+// validate checks its field of s.
 func (d *typed[T]) validate(s *Settings) error {
 	var zero T
 	if v := *d.field(s); v != zero && d.check != nil {
