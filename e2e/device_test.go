@@ -328,6 +328,29 @@ func TestDeviceIsFenced(t *testing.T) {
 	}
 }
 
+// The process behind a device has the rights of --user, although its socket would give it root's.
+func TestDeviceOfAUser(t *testing.T) {
+	t.Parallel()
+	needRoot(t)
+	need(t, "losetup")
+	s := startServer(t, "--nbd", "none")
+	s.create("disk", "8M")
+	s.addUser(plainUser, plainPassword)
+	client := machine(t, s, atollPath)
+	client.env = append(client.env, "ATOLL_PASSWORD="+plainPassword)
+	detachAtEnd(t, "disk", client)
+	s.atoll("grant", "disk", plainUser, "read")
+	if r := client.try("volume", "attach", "disk", "--driver", "fuse", "--user", plainUser); r.code != 5 {
+		t.Fatalf("a reader attaches for writing: %+v", r)
+	}
+	s.atoll("grant", "disk", plainUser, "write")
+	m := attachDevice(client, "disk", "--user", plainUser)
+	if err := m.direct(true, bytes.Repeat([]byte{1}, blockSize), 0); err != nil {
+		t.Error(err)
+	}
+	m.mustDetach()
+}
+
 // rbd map obeys the mode that it is asked for.
 func TestDeviceMappedByRBD(t *testing.T) {
 	tiertest.Extended(t)

@@ -206,6 +206,9 @@ func requireDetached(volume string) error {
 
 // SpawnHelper starts this program again as the helper and reads its first line.
 func (a *App) SpawnHelper(volume string, o AttachOptions) (Attachment, error) {
+	if err := a.ExportLogin(); err != nil {
+		return Attachment{}, err
+	}
 	args := []string{"volume", "attach", volume, "--foreground", "-o", "json", "--driver", o.Driver}
 	if o.ReadOnly {
 		args = append(args, "--read-only")
