@@ -56,7 +56,11 @@ func (t tree) find(path string) (files.Attr, error) {
 	}
 	a, left, err := t.follow(names)
 	if err == nil && len(left) > 0 {
-		err = fail(mimei.ErrNotExist, "%q is not there", "/"+strings.Join(names[:len(names)-len(left)+1], "/"))
+		missing := names
+		if len(left) <= len(names) && slices.Equal(left, names[len(names)-len(left):]) { // Otherwise a link's target is missing.
+			missing = names[:len(names)-len(left)+1]
+		}
+		err = fail(mimei.ErrNotExist, "%q is not there", "/"+strings.Join(missing, "/"))
 	}
 	return a, err
 }
