@@ -71,7 +71,7 @@ func TestHelpOmitsSupersededSpellings(t *testing.T) {
 // Every group is given every command's name, whole and with typing errors.
 func TestNoDestructiveSuggestion(t *testing.T) {
 	destructive := regexp.MustCompile(`\b(rm|rmdir|remove|delete|purge|prune|forget|revoke|restore|rollback|recover|replace|resync|promote|demote|` +
-		`finalize|fence|drain|cancel|disable|unset|unprotect|detach|umount|resize|import|bench|mv|kill|corrupt|fail|fill)\b`)
+		`finalize|fence|drain|cancel|disable|unset|unprotect|detach|umount|resize|import|bench|cp|mv|kill|corrupt|fail|fill)\b`)
 	app := &cli.App{}
 	app.Out = &strings.Builder{}
 	root := commandTree(app)

@@ -23,7 +23,7 @@ func addSynonyms(c *cobra.Command) {
 }
 
 // harmlessVerbs are the commands that may be suggested, because they only read or add.
-const harmlessVerbs = `add attach cat changes check children clone console copies cp create deleted demo doctor du events
+const harmlessVerbs = `add attach cat changes check children clone console copies create deleted demo doctor du events
 	export export-diff get help info keygen ls man mkdir mount protect server show snapshot stats status support top url
 	verify version versions`
 
