@@ -58,6 +58,7 @@ func UsedDisk(path string) error {
 	if err == nil {
 		var dir *host.Dir
 		if dir, err = host.OpenDir(path); err == nil {
+			defer dir.Close()
 			_, err = node.ReadIdentity(dir)
 		}
 	} else if os.IsNotExist(err) {

@@ -54,6 +54,7 @@ func (s *Membership) TakeBackup(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	defer dir.Close()
 	_, free, err := dir.Space()
 	if err != nil {
 		return err
