@@ -167,20 +167,6 @@ func (c *Client) Forget(ino, n uint64) {
 	}
 }
 
-// Holds tells whether the client holds anything.
-func (c *Client) Holds() bool {
-	for i := range c.holds {
-		s := &c.holds[i]
-		s.Lock()
-		n := len(s.m)
-		s.Unlock()
-		if n > 0 {
-			return true
-		}
-	}
-	return false
-}
-
 // Holding tells whether the client holds an inode.
 func (c *Client) Holding(ino uint64) bool {
 	s := &c.holds[ino%64]

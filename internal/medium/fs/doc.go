@@ -71,5 +71,5 @@
 //
 // # What it does not do
 //
-// It checks no rights: the kernel does that for mounts, Attr.Access for others.
+// It checks no rights, except in OpenExisting: the kernel does that for mounts.
 package fs
