@@ -171,15 +171,9 @@ func (f *FS) inherit(b *batch, dir, in *inode) (bool, error) {
 
 // chmodACL keeps an access ACL in step with the mode. in is locked.
 func (f *FS) chmodACL(b *batch, in *inode) error {
-	if in.rec.flags&flagXattrs == 0 {
-		return nil
-	}
-	v, err := f.index.get(attrKey(in.ino, aclAccess))
-	if err == ErrNotExist {
-		return nil
-	}
-	if err == nil {
-		b.set(attrKey(in.ino, aclAccess), acl(v).with(in.rec.mode, false))
+	access, err := f.aclOf(in, aclAccess)
+	if err == nil && access != nil {
+		b.set(attrKey(in.ino, aclAccess), access.with(in.rec.mode, false))
 	}
 	return err
 }

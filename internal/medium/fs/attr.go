@@ -2,6 +2,7 @@ package fs
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"strings"
 	"syscall"
@@ -250,7 +251,7 @@ func (c *Client) SetXattr(ino uint64, name string, value []byte, flags uint32) e
 				n += len(s) + 1
 			}
 			if err != nil || n > maxAttrList {
-				return cmpErr(err, ErrNoSpace)
+				return cmp.Or(err, ErrNoSpace)
 			}
 		}
 		if name == aclAccess || name == aclDefault {
@@ -267,13 +268,6 @@ func (c *Client) SetXattr(ino uint64, name string, value []byte, flags uint32) e
 		in.rec.flags |= flagXattrs
 		return nil
 	})
-}
-
-func cmpErr(a, b error) error {
-	if a != nil {
-		return a
-	}
-	return b
 }
 
 // RemoveXattr removes an extended attribute; ErrNoAttr if there is none.

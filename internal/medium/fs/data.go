@@ -3,6 +3,7 @@ package fs
 import (
 	"context"
 	"errors"
+	"slices"
 	"sort"
 	"time"
 
@@ -297,9 +298,7 @@ func (f *FS) addPages(ctx context.Context, in *inode, i int, page, want int64, h
 	s.pages += want
 	s.fresh += fresh
 	if !grown {
-		in.segs = append(in.segs, nil)
-		copy(in.segs[i+1:], in.segs[i:])
-		in.segs[i] = s
+		in.segs = slices.Insert(in.segs, i, s)
 	}
 	return s, nil
 }
@@ -397,9 +396,7 @@ func (f *FS) cut(in *inode, page, n int64, b *batch) error {
 			return err
 		}
 		i := in.seg(t.page)
-		in.segs = append(in.segs, nil)
-		copy(in.segs[i+1:], in.segs[i:])
-		in.segs[i] = t
+		in.segs = slices.Insert(in.segs, i, t)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -89,7 +90,7 @@ func (c *Client) SetQuota(id uint64, quota Quota) error {
 	defer f.end()
 	if id&userBit == 0 {
 		if a, err := c.Attr(id); err != nil || !a.IsDir() {
-			return cmpErr(err, ErrNotDir)
+			return cmp.Or(err, ErrNotDir)
 		}
 		if err := f.makeExplicit(id); err != nil {
 			return err

@@ -79,11 +79,7 @@ func bit(on bool) uint64 {
 
 func (r *storedSessions) encode() []byte {
 	b := []byte(sessionsMagic)
-	put := func(numbers ...uint64) {
-		for _, n := range numbers {
-			b = binary.AppendUvarint(b, n)
-		}
-	}
+	put := func(numbers ...uint64) { b = appendVarints(b, numbers...) }
 	text := func(s string) { b = append(binary.AppendUvarint(b, uint64(len(s))), s...) }
 	put(sessionsVersion, r.medium, r.epoch, uint64(len(r.temps)))
 	put(r.temps...)

@@ -391,7 +391,7 @@ func (c *Client) Usage(ctx context.Context, dir uint64) (Usage, error) {
 		return Usage{}, ErrUnsupported
 	}
 	if a, err := c.Attr(dir); err != nil || !a.IsDir() {
-		return Usage{}, cmpErr(err, ErrNotDir)
+		return Usage{}, cmp.Or(err, ErrNotDir)
 	}
 	return f.total(ctx, dir)
 }

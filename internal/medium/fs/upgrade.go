@@ -2,6 +2,7 @@ package fs
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 )
@@ -27,7 +28,7 @@ func (f *FS) upgrade(ctx context.Context) error {
 	u.b.set([]byte{keySuper}, append([]byte(magic), format2))
 	if err != nil || u.err != nil {
 		u.b.cancel()
-		return cmpErr(err, u.err)
+		return cmp.Or(err, u.err)
 	}
 	return u.b.commit()
 }
@@ -65,7 +66,7 @@ func (u *upgrader) dir(ino uint64) *upward {
 func (u *upgrader) set(k, v []byte) {
 	u.b.set(k, v)
 	if u.n++; u.n%upgradeBatch == 0 {
-		u.err = cmpErr(u.err, cmpErr(u.b.commit(), u.ctx.Err()))
+		u.err = cmp.Or(u.err, u.b.commit(), u.ctx.Err())
 		u.b = u.f.index.batch()
 	}
 }
@@ -119,7 +120,7 @@ func (u *upgrader) names() error {
 		if u.linked[e.ino] {
 			places[place{e.ino, beUint64(k[1:])}]++
 		}
-		return u.ctx.Err() == nil, cmpErr(err, u.ctx.Err())
+		return u.ctx.Err() == nil, cmp.Or(err, u.ctx.Err())
 	})
 	for p, n := range places {
 		k := key2(keyNames, p.ino, p.dir)
