@@ -158,18 +158,12 @@ const (
 // GetXattr returns an extended attribute; ErrNoAttr if there is none.
 func (c *Client) GetXattr(ino uint64, name string) ([]byte, error) {
 	defer c.f.did(opXattr, time.Now())
-	if err := c.f.enter(); err != nil {
-		return nil, err
-	}
-	defer c.f.exit()
-
 	f := c.f
-	in, err := f.get(ino)
+	in, err := f.enterInode(ino)
 	if err != nil {
 		return nil, err
 	}
-	in.mu.Lock()
-	defer f.release(in)
+	defer f.exitInode(in)
 	if in.rec.flags&flagXattrs == 0 || name == flagsAttr {
 		return nil, ErrNoAttr
 	}
@@ -183,18 +177,12 @@ func (c *Client) GetXattr(ino uint64, name string) ([]byte, error) {
 // ListXattr returns the names of the extended attributes in order.
 func (c *Client) ListXattr(ino uint64) ([]string, error) {
 	defer c.f.did(opXattr, time.Now())
-	if err := c.f.enter(); err != nil {
-		return nil, err
-	}
-	defer c.f.exit()
-
 	f := c.f
-	in, err := f.get(ino)
+	in, err := f.enterInode(ino)
 	if err != nil {
 		return nil, err
 	}
-	in.mu.Lock()
-	defer f.release(in)
+	defer f.exitInode(in)
 	return f.attrNames(in)
 }
 

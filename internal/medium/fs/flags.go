@@ -89,16 +89,11 @@ func (m *move) permitted() error {
 
 // Flags returns an inode's flags.
 func (c *Client) Flags(ino uint64) (Flags, error) {
-	if err := c.f.enter(); err != nil {
-		return 0, err
-	}
-	defer c.f.exit()
-	in, err := c.f.get(ino)
+	in, err := c.f.enterInode(ino)
 	if err != nil {
 		return 0, err
 	}
-	in.mu.Lock()
-	defer c.f.release(in)
+	defer c.f.exitInode(in)
 	return c.f.flagsOf(in)
 }
 

@@ -87,16 +87,11 @@ const (
 // Browsed tells whether who reads a directory is likely to want all attributes, too. A
 // very large one is often read for names alone, and attributes would fill memory.
 func (c *Client) Browsed(ino uint64) bool {
-	if c.f.enter() != nil {
-		return false
-	}
-	defer c.f.exit()
-	dir, err := c.f.get(ino)
+	dir, err := c.f.enterInode(ino)
 	if err != nil {
 		return false
 	}
-	dir.mu.Lock()
-	defer c.f.release(dir)
+	defer c.f.exitInode(dir)
 	dir.browsed = max(dir.browsed-1, 0)
 	return dir.rec.entries <= browsedEntries || dir.browsed > 0
 }

@@ -180,16 +180,11 @@ func (c *Client) leaseAttr(a *Attr, since time.Time, created bool) time.Duration
 }
 
 func (f *FS) mayHaveACL(ino uint64) bool {
-	if f.enter() != nil {
-		return true
-	}
-	defer f.exit()
-	in, err := f.get(ino)
+	in, err := f.enterInode(ino)
 	if err != nil {
 		return true
 	}
-	in.mu.Lock()
-	defer f.release(in)
+	defer f.exitInode(in)
 	return in.rec.flags&flagXattrs != 0
 }
 

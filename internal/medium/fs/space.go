@@ -123,18 +123,12 @@ func (f *FS) zeroPart(ctx context.Context, in *inode, off, n int64) error {
 // Seek returns where the next data (or, with hole, the next hole) of a file begin
 // at or after off. ErrNoData beyond the end, and if there are no more data.
 func (c *Client) Seek(ino uint64, off int64, hole bool) (int64, error) {
-	if err := c.f.enter(); err != nil {
-		return 0, err
-	}
-	defer c.f.exit()
-
 	f := c.f
-	in, err := f.get(ino)
+	in, err := f.enterInode(ino)
 	if err != nil {
 		return 0, err
 	}
-	in.mu.Lock()
-	defer f.release(in)
+	defer f.exitInode(in)
 	if !in.isReg() {
 		return 0, notRegular(in)
 	}

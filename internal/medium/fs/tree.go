@@ -53,6 +53,26 @@ func (f *FS) release(in *inode) {
 	f.put(in)
 }
 
+// enterInode begins a call that reads one inode, and returns the inode pinned and locked.
+// Unless it fails, exitInode ends the call.
+func (f *FS) enterInode(ino uint64) (*inode, error) {
+	if err := f.enter(); err != nil {
+		return nil, err
+	}
+	in, err := f.get(ino)
+	if err != nil {
+		f.exit()
+		return nil, err
+	}
+	in.mu.Lock()
+	return in, nil
+}
+
+func (f *FS) exitInode(in *inode) {
+	f.release(in)
+	f.exit()
+}
+
 // find returns the entry of a name in a locked directory. With ErrNotExist the
 // cookie is what a new entry of that name would get.
 func (f *FS) find(dir *inode, name string) (e entry, err error) {
@@ -394,17 +414,11 @@ func (in *inode) gone() bool { return in.dead || in.orphan }
 
 // Readlink returns the target of a symbolic link.
 func (c *Client) Readlink(ino uint64) (string, error) {
-	if err := c.f.enter(); err != nil {
-		return "", err
-	}
-	defer c.f.exit()
-
-	in, err := c.f.get(ino)
+	in, err := c.f.enterInode(ino)
 	if err != nil {
 		return "", err
 	}
-	in.mu.Lock()
-	defer c.f.release(in)
+	defer c.f.exitInode(in)
 	if in.rec.mode&typeMask != modeLink {
 		return "", ErrInvalid
 	}
