@@ -18,7 +18,7 @@ func TestCheckOfDanglingRecords(t *testing.T) {
 		"key expiry": func(d *DB) error {
 			return d.index.Set(append([]byte{prefixExpiry}, "12345678 absent"...), nil, pebble.Sync)
 		},
-		"field expiry": func(d *DB) error { return d.index.Set(fieldsDueKey(1<<60, "K absent"), nil, pebble.Sync) },
+		"field expiry": func(d *DB) error { return d.index.Set(expiryKey(prefixFieldsDue, 1<<60, "K absent"), nil, pebble.Sync) },
 	} {
 		d, err := OpenMemory(Options{NoPacking: func() bool { return true }})
 		if err != nil {

@@ -46,7 +46,7 @@ func (c *checker) fieldTimes(ctx context.Context, key []byte, w *row) error {
 	if byName != w.times.count || byTime != byName {
 		return fmt.Errorf("hash %q has %d expiries by name and %d by time, its row says %d: %w", key[2:], byName, byTime, w.times.count, atoll.ErrCorrupt)
 	}
-	if err := c.has(fieldsDueKey(w.times.due, string(key))); err != nil {
+	if err := c.has(expiryKey(prefixFieldsDue, w.times.due, string(key))); err != nil {
 		return fmt.Errorf("hash %q: %w", key[2:], err)
 	}
 	return nil

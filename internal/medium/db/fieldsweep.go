@@ -3,8 +3,6 @@ package db
 import (
 	"bytes"
 	"encoding/binary"
-
-	"github.com/cockroachdb/pebble/v2"
 )
 
 // Overdue fields are removed by whoever looks at their hash, and by the sweeper. Any number may expire at the
@@ -94,16 +92,7 @@ func onlyDueDiffers(was, is []byte) bool {
 
 // sweepOverdueFields removes expired fields and schedules the next sweep.
 func (tx *Tx) sweepOverdueFields() {
-	var due [][]byte
-	it := tx.walk([]byte{prefixFieldsDue}, []byte{prefixFieldsDue + 1}, false)
-	for it.next() {
-		if at := int64(binary.BigEndian.Uint64(it.key[1:])); at > tx.now || len(due) == sweepKeys {
-			tx.db.sweepBy(at)
-			break
-		}
-		due = append(due, bytes.Clone(it.key[9:]))
-	}
-	it.close()
+	due := tx.dueKeys(prefixFieldsDue)
 	for removed := 0; len(due) > 0; removed += tx.removedFields {
 		if removed >= sweepFields {
 			tx.db.sweepBy(tx.now)
@@ -114,29 +103,6 @@ func (tx *Tx) sweepOverdueFields() {
 			due = due[1:]
 		}
 	}
-}
-
-// writeFieldsDue moves a hash's record in the index of those with expiring fields.
-func (tx *Tx) writeFieldsDue(b *pebble.Batch, r *rec) {
-	w := r.row
-	if w.dueIndexed != 0 {
-		if err := b.Delete(fieldsDueKey(w.dueIndexed, r.key), nil); err != nil {
-			tx.db.fail(err)
-		}
-	}
-	if w.times.due != 0 {
-		if err := b.Set(fieldsDueKey(w.times.due, r.key), nil, nil); err != nil {
-			tx.db.fail(err)
-		}
-		tx.db.sweepBy(w.times.due)
-	}
-	tx.db.census.indexed.moveHash(w.dueIndexed, w.times.due)
-	w.dueIndexed = w.times.due
-}
-
-// fieldsDueKey returns the key of the record that says when fields of the row under key are due.
-func fieldsDueKey(ms int64, key string) []byte {
-	return append(binary.BigEndian.AppendUint64([]byte{prefixFieldsDue}, uint64(ms)), key[1:]...)
 }
 
 // fieldsDueEnd returns the first storage key after those of the hashes that are due.

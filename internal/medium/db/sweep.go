@@ -87,8 +87,16 @@ func (tx *Tx) sweepExpired() {
 	if tx.db.Replaying() {
 		return
 	}
-	var due [][]byte
-	it := tx.walk([]byte{prefixExpiry}, []byte{prefixExpiry + 1}, false)
+	for _, name := range tx.dueKeys(prefixExpiry) {
+		tx.Unit()
+		tx.find(name[0], name[1:]) // looking is enough
+	}
+	tx.sweepOverdueFields()
+}
+
+// dueKeys returns the first keys that are due in an index of expiries, each after its key space, and schedules the next sweep.
+func (tx *Tx) dueKeys(prefix byte) (due [][]byte) {
+	it := tx.walk([]byte{prefix}, []byte{prefix + 1}, false)
 	for it.next() {
 		at := int64(binary.BigEndian.Uint64(it.key[1:]))
 		if at > tx.now || len(due) == sweepKeys {
@@ -98,11 +106,7 @@ func (tx *Tx) sweepExpired() {
 		due = append(due, append([]byte(nil), it.key[9:]...))
 	}
 	it.close()
-	for _, name := range due {
-		tx.Unit()
-		tx.find(name[0], name[1:]) // looking is enough
-	}
-	tx.sweepOverdueFields()
+	return due
 }
 
 // sweepLitter deletes the elements of a few dropped collections. Nothing needs to

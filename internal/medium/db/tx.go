@@ -586,10 +586,14 @@ func (tx *Tx) write(b *pebble.Batch, r *rec) {
 	val := r.val
 	if w := r.row; w != nil {
 		if w.expire != w.indexed {
-			tx.writeExpiry(b, r)
+			tx.writeExpiry(b, prefixExpiry, r.key, w.indexed, w.expire)
+			tx.db.census.indexed.move(w.indexed, w.expire)
+			w.indexed = w.expire
 		}
 		if w.times.due != w.dueIndexed {
-			tx.writeFieldsDue(b, r)
+			tx.writeExpiry(b, prefixFieldsDue, r.key, w.dueIndexed, w.times.due)
+			tx.db.census.indexed.moveHash(w.dueIndexed, w.times.due)
+			w.dueIndexed = w.times.due
 		}
 		val = nil
 		if w.kind != None {
@@ -627,27 +631,24 @@ func (tx *Tx) finish(op *pebble.DeferredBatchOp, val []byte, walked bool) {
 	}
 }
 
-// writeExpiry moves a key's record in the index of expiries.
-func (tx *Tx) writeExpiry(b *pebble.Batch, r *rec) {
-	w := r.row
-	if w.indexed != 0 {
-		if err := b.Delete(expiryKey(w.indexed, r.key), nil); err != nil {
+// writeExpiry moves a key's record in an index of expiries: prefixExpiry or prefixFieldsDue. A time of 0 has no record.
+func (tx *Tx) writeExpiry(b *pebble.Batch, prefix byte, key string, from, to int64) {
+	if from != 0 {
+		if err := b.Delete(expiryKey(prefix, from, key), nil); err != nil {
 			tx.db.fail(err)
 		}
 	}
-	if w.expire != 0 {
-		if err := b.Set(expiryKey(w.expire, r.key), nil, nil); err != nil {
+	if to != 0 {
+		if err := b.Set(expiryKey(prefix, to, key), nil, nil); err != nil {
 			tx.db.fail(err)
 		}
-		tx.db.sweepBy(w.expire)
+		tx.db.sweepBy(to)
 	}
-	tx.db.census.indexed.move(w.indexed, w.expire)
-	w.indexed = w.expire
 }
 
-// expiryKey returns the key of the record that says when the row under key expires.
-func expiryKey(ms int64, key string) []byte {
-	return append(binary.BigEndian.AppendUint64([]byte{prefixExpiry}, uint64(ms)), key[1:]...)
+// expiryKey returns the key of the record that says when the row under key expires, or its fields are due.
+func expiryKey(prefix byte, ms int64, key string) []byte {
+	return append(binary.BigEndian.AppendUint64([]byte{prefix}, uint64(ms)), key[1:]...)
 }
 
 // Spoil gives up a unit that ended in the middle: if it has changed anything the
