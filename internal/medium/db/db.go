@@ -302,7 +302,7 @@ func (db *DB) Update(ctx context.Context, fn func(*Tx) error) error {
 		if db.Replaying() {
 			return ErrReplaying
 		}
-		return tx.whole(func() error { return fn(tx) })
+		return tx.Whole(func() error { return fn(tx) })
 	})
 }
 

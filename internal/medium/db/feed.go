@@ -80,10 +80,14 @@ func (db *DB) publish(events ...Event) {
 		f.mu.list = append(f.mu.list, events[:n]...)
 		f.mu.lost = f.mu.lost || n < len(events)
 		f.mu.Unlock()
-		select {
-		case f.C <- struct{}{}:
-		default:
-		}
+		f.wake()
+	}
+}
+
+func (f *Feed) wake() {
+	select {
+	case f.C <- struct{}{}:
+	default:
 	}
 }
 
@@ -93,10 +97,7 @@ func (db *DB) missed() {
 		f.mu.Lock()
 		f.mu.lost = true
 		f.mu.Unlock()
-		select {
-		case f.C <- struct{}{}:
-		default:
-		}
+		f.wake()
 	}
 }
 

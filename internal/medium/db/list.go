@@ -222,25 +222,21 @@ func (tx *Tx) Remove(key []byte, n int64, text []byte) (int64, error) {
 	// What is between the first gap and the nearer end moves up to close it.
 	removed := int64(len(at))
 	var kept []Value
+	keep := func(i int64, v Value) bool {
+		if !gone[i] {
+			kept = append(kept, v)
+		}
+		return true
+	}
 	if last < w.count-first {
-		tx.each(w, 0, last, false, func(i int64, v Value) bool {
-			if !gone[i] {
-				kept = append(kept, v)
-			}
-			return true
-		})
+		tx.each(w, 0, last, false, keep)
 		tx.delPlaces(w, w.head, w.head+removed)
 		w.head += removed
 		for i, v := range kept {
 			tx.put(tx.blindAt(w, w.head+int64(i)), v)
 		}
 	} else {
-		tx.each(w, first, w.count-1, false, func(i int64, v Value) bool {
-			if !gone[i] {
-				kept = append(kept, v)
-			}
-			return true
-		})
+		tx.each(w, first, w.count-1, false, keep)
 		for i, v := range kept {
 			tx.put(tx.blindAt(w, w.head+first+int64(i)), v)
 		}

@@ -213,10 +213,7 @@ func (db *DB) settle(ctx context.Context) error {
 	db.settled.Store(true)
 	db.fail(atoll.ErrClosed)
 	for _, f := range db.feeds { // whoever waits for changes is to look elsewhere
-		select {
-		case f.C <- struct{}{}:
-		default:
-		}
+		f.wake()
 	}
 	return nil
 }

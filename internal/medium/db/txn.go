@@ -191,7 +191,7 @@ func (t *Txn) Commit(ctx context.Context) error {
 		if t.conflict(tx) {
 			return fmt.Errorf("commit: %w", atoll.ErrConflict)
 		}
-		return tx.whole(func() error {
+		return tx.Whole(func() error {
 			for _, fn := range fns {
 				if err := fn(tx); err != nil {
 					return fmt.Errorf("commit: %v: %w", err, atoll.ErrConflict)

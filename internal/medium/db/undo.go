@@ -15,7 +15,7 @@ const (
 	maxUndoBytes   = 4 << 20
 )
 
-// undo is what Tx.whole needs to roll a unit back.
+// undo is what Tx.Whole needs to roll a unit back.
 type undo struct {
 	unit    uint32 // unit numbers the units; see rec.saved.
 	earlier int    // earlier is how many of Tx.dirty were changed before the unit.
@@ -52,10 +52,7 @@ func (u *undo) forget() {
 
 // Whole runs fn, which may have many commands, as one unit that is rolled back if fn returns an error. It
 // must not be part of another unit.
-func (tx *Tx) Whole(fn func() error) error { return tx.whole(fn) }
-
-// whole runs fn as one unit that is rolled back if fn returns an error.
-func (tx *Tx) whole(fn func() error) error {
+func (tx *Tx) Whole(fn func() error) error {
 	u := &tx.undo
 	u.unit++
 	if len(tx.dirty) > 0 && !tx.mayShareBatch() {
