@@ -20,17 +20,14 @@ type Stats struct {
 	ReadBytes, WriteBytes            int64
 	BlocksRead                       int64 // from the log
 	BlocksAhead                      int64 // of those, read ahead
-	CacheHits, CacheMisses           uint64
-	CacheBytes                       int64 // limit
+	CacheHits                        uint64
 	DirtyBytes                       int64 // acknowledged, not in the log yet
 	// MappedBlocks is the pages that hold data as of the last checkpoint and
 	// what is known since; pages overwritten without a look at the map count
 	// twice until the next one.
 	MappedBlocks int64
-	MapBytes     int64  // leaves in memory
-	MapLoads     uint64 // leaves and nodes read from the log
-	LogBytes     int64  // to replay if it ended now
-	Checkpoints  int64
+	MapBytes     int64 // leaves in memory
+	LogBytes     int64 // to replay if it ended now
 }
 
 // Stats returns what the volume did since Open.
@@ -39,14 +36,14 @@ func (v *Volume) Stats() Stats {
 	s := Stats{
 		Reads: c.reads.Load(), Writes: c.writes.Load(), Discards: c.discards.Load(), Flushes: c.flushes.Load(),
 		ReadBytes: c.readBytes.Load(), WriteBytes: c.writeBytes.Load(),
-		BlocksRead: c.blocksRead.Load(), BlocksAhead: c.ahead.Load(), Checkpoints: c.checkpoints.Load(),
-		LogBytes: v.logBytes.Load(), CacheBytes: v.cache.Bytes(),
+		BlocksRead: c.blocksRead.Load(), BlocksAhead: c.ahead.Load(),
+		LogBytes: v.logBytes.Load(),
 	}
 	if v.cache != nil {
-		s.CacheHits, s.CacheMisses = v.cache.hits.Load(), v.cache.misses.Load()
+		s.CacheHits = v.cache.hits.Load()
 	}
 	v.pages.mu.Lock()
-	s.MapBytes, s.MapLoads = v.pages.t.mem, v.pages.loads
+	s.MapBytes = v.pages.t.mem
 	s.MappedBlocks = v.pages.t.total()
 	v.pages.mu.Unlock()
 	if v.wb != nil {

@@ -26,7 +26,6 @@ type pageMap struct {
 	mu      sync.Mutex
 	t       *tree
 	loading map[want]chan struct{}
-	loads   uint64
 	part    *budget.Part // of the share of all maps, or nil
 }
 
@@ -155,7 +154,6 @@ func (m *pageMap) load(ctx context.Context, w want) error {
 	}
 	done := make(chan struct{})
 	m.loading[w] = done
-	m.loads++
 	m.mu.Unlock()
 
 	buf, err := m.fetch(ctx, w)

@@ -50,7 +50,6 @@ func (l *live) prefetch(ctx context.Context, list []want) {
 	_ = m.fetchAll(ctx, missing, func(i int, p []byte) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.loads++
 		_ = m.install(missing[i], p)
 	})
 }
