@@ -37,9 +37,7 @@ func (v *Volume) prepareClasses(ctx context.Context) (err error) {
 	}
 	// The second checkpoint drops the segments that only the manifest before the first kept.
 	for i := 0; i < 2 && err == nil && m.OffClassAfterMark(); i++ {
-		if err = m.SealOpen(ctx); err == nil {
-			err = v.checkpoint(ctx)
-		}
+		err = v.sealAndCheckpoint(ctx, m.Medium)
 	}
 	return err
 }

@@ -97,7 +97,7 @@ func (v *Volume) idleRound(ctx context.Context, gain int64) error {
 	if !v.mayCompactIdle(m) || m.Shortfall().Any() {
 		return atoll.ErrBusy
 	}
-	if err := v.sealAndCheckpoint(ctx, m); err != nil {
+	if err := v.sealAndCheckpoint(ctx, m.Medium); err != nil {
 		return err
 	}
 	live, written := m.LiveBytes(), v.stats.writeBytes.Load()
@@ -115,7 +115,7 @@ func (v *Volume) idleRound(ctx context.Context, gain int64) error {
 }
 
 // sealAndCheckpoint makes all garbage known and all segments movable. Its manifest goes to a new segment.
-func (v *Volume) sealAndCheckpoint(ctx context.Context, m onMedium) error {
+func (v *Volume) sealAndCheckpoint(ctx context.Context, m *medium.Medium) error {
 	if err := m.SealOpen(ctx); err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (v *Volume) compactSteps(ctx context.Context, m onMedium, list []medium.Vic
 		list, rest = list[n:], easyShare*time.Since(begun)
 	}
 	// The newest manifest gets a segment of its own, so that salvage finds the previous one if that segment is lost.
-	return v.sealAndCheckpoint(ctx, m)
+	return v.sealAndCheckpoint(ctx, m.Medium)
 }
 
 // stepLength returns how many segments share the next manifest: one, or replicated ones of up to limit bytes.

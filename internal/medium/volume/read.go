@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -224,7 +225,7 @@ func (v *Volume) readRun(ctx context.Context, p pageNo, dst []byte, locs []atoll
 		if e := v.pages.lookup(ctx, p, now); e != nil {
 			return e
 		}
-		if same(locs, now) {
+		if slices.Equal(locs, now) {
 			return err
 		}
 		locs = now
@@ -268,15 +269,6 @@ func (v *Volume) readLog(ctx context.Context, p pageNo, dst []byte, locs []atoll
 		}
 	}
 	return nil
-}
-
-func same(a, b []atoll.Location) bool {
-	for i := range a {
-		if a[i] != b[i] {
-			return false
-		}
-	}
-	return true
 }
 
 // Extents tells which parts of [off, off+n) hold data and which are holes, in

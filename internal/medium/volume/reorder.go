@@ -95,9 +95,7 @@ func (v *Volume) planPass(ctx context.Context, m *medium.Medium, leaves []uint32
 	for _, li := range leaves {
 		segments, err := v.fragments(ctx, m, li)
 		if err == nil && len(segments) > 0 && movable == nil {
-			if err = m.SealOpen(ctx); err == nil {
-				err = v.checkpoint(ctx)
-			}
+			err = v.sealAndCheckpoint(ctx, m)
 			movable = m.Movable()
 		}
 		if err != nil {
