@@ -19,11 +19,9 @@ import (
 // conn is one connection of a link, from before it is dialed until its last
 // request has ended.
 type conn struct {
+	frameReader
 	link *link
 	out  sender
-	br   *bufio.Reader
-	hdr  [headerSize]byte
-	body []byte
 	// done collects finished appends, to be handed back in one pass.
 	done []*Append
 	// receiving is the call whose payload is being read; only for the receiver.

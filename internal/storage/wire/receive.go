@@ -61,17 +61,24 @@ func (c *conn) receiveOne() error {
 	return c.receiveResult(k, &h, body)
 }
 
+// frameReader reads frames at either end of a connection. It leaves their payloads in br.
+type frameReader struct {
+	br   *bufio.Reader
+	hdr  [headerSize]byte
+	body []byte
+}
+
 // frame reads a header and a body, which is valid until the next frame.
-func (c *conn) frame() (header, []byte, error) {
-	if _, err := io.ReadFull(c.br, c.hdr[:]); err != nil {
+func (r *frameReader) frame() (header, []byte, error) {
+	if _, err := io.ReadFull(r.br, r.hdr[:]); err != nil {
 		return header{}, nil, err
 	}
-	h, err := decodeHeader(c.hdr[:])
+	h, err := decodeHeader(r.hdr[:])
 	if err != nil {
 		return h, nil, err
 	}
-	c.body, err = readBody(c.br, &h, c.body)
-	return h, c.body[min(h.ext, len(c.body)):], err
+	r.body, err = readBody(r.br, &h, r.body)
+	return h, r.body[min(h.ext, len(r.body)):], err
 }
 
 // readBody reads and checks the body of a frame into p, which is grown if

@@ -21,14 +21,12 @@ import (
 // starts requests, one writes answers, and a bounded number of workers run the
 // requests that are not appends.
 type session struct {
+	frameReader
 	srv    *Server
 	raw    net.Conn
-	br     *bufio.Reader
 	out    sender
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
-	hdr    [headerSize]byte
-	body   []byte
 
 	jobs  []*job        // by index, as many as there may be; nil until needed
 	made  int           // jobs made; of the receiver
@@ -206,19 +204,6 @@ func (c *session) hello() error {
 		}
 	}
 	return w.err
-}
-
-// frame reads a header and a body, which is valid until the next frame.
-func (c *session) frame() (header, []byte, error) {
-	if _, err := io.ReadFull(c.br, c.hdr[:]); err != nil {
-		return header{}, nil, err
-	}
-	h, err := decodeHeader(c.hdr[:])
-	if err != nil {
-		return h, nil, err
-	}
-	c.body, err = readBody(c.br, &h, c.body)
-	return h, c.body[min(h.ext, len(c.body)):], err
 }
 
 // receive starts requests until the connection ends, which is always an error.
