@@ -24,7 +24,7 @@ const (
 )
 
 // Identity says which disk of which cluster this is. Zero fields are chosen by
-// Format; Node may stay 0 until the catalog gives a number (Assign).
+// Format; Node may stay 0 until the catalog gives a number (Options.Node).
 type Identity struct {
 	Cluster     atoll.UUID
 	Node        atoll.NodeID
@@ -79,22 +79,8 @@ func ReadIdentity(fs host.FS) (Identity, error) {
 	return Identity{Cluster: s.Cluster, Node: s.Node, Disk: s.Disk, Incarnation: s.Incarnation}, err
 }
 
-// Assign gives the disk fs its number in the cluster. A disk that has another
-// number is refused with ErrIdentity; one that is being served with ErrBusy.
-// Durable on return.
-func Assign(fs host.FS, id atoll.NodeID) error {
-	lock, err := fs.Lock(lockFile)
-	if err != nil {
-		return fmt.Errorf("assign node %v: the disk is in use: %w", id, err)
-	}
-	defer lock.Close()
-	s, err := readSuper(fs)
-	if err != nil {
-		return fmt.Errorf("assign node %v: %w", id, err)
-	}
-	return assign(fs, &s, id)
-}
-
+// assign gives the disk fs its number in the cluster. A disk that has another
+// number is refused with ErrIdentity. Durable on return.
 func assign(fs host.FS, s *segment.Super, id atoll.NodeID) error {
 	if s.Node == id {
 		return nil

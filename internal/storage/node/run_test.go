@@ -42,8 +42,7 @@ func TestIdentity(t *testing.T) {
 	}
 	_, err = Open(Options{FS: d, Cluster: atoll.UUID{2}})
 	wantErr(t, err, atoll.ErrIdentity)
-	must(t, Assign(d, 4))
-	wantErr(t, Assign(d, 5), atoll.ErrIdentity)
+	must(t, openNode(t, d, func(o *Options) { o.Node = 4 }).Close())
 	_, err = Open(Options{FS: d, Node: 5})
 	wantErr(t, err, atoll.ErrIdentity)
 	n := openNode(t, d)
