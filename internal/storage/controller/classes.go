@@ -12,7 +12,7 @@ import (
 // placeAll is placement for a state, with copysets inside each class that media ask for (D10).
 func placeAll(st *catalog.State) plan {
 	nodes, sets := slices.Collect(maps.Values(st.Nodes)), slices.Collect(maps.Values(st.Copysets))
-	out := placement(nodes, sets, append(slices.Collect(maps.Keys(st.Copies)), defaultCopies), slices.Collect(maps.Keys(st.Codes))...)
+	out := placement(nodes, sets, wantedCopies(st), slices.Collect(maps.Keys(st.Codes))...)
 	if len(st.Classes) == 0 {
 		return out
 	}

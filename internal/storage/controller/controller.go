@@ -60,13 +60,7 @@ func DefaultCopies(st *catalog.State, configured int) int {
 	if configured > 0 {
 		return configured
 	}
-	n := 0
-	for _, node := range st.Nodes {
-		if node.State == catalog.NodeActive {
-			n++
-		}
-	}
-	return max(1, min(defaultCopies, n))
+	return max(1, min(defaultCopies, activeNodes(st)))
 }
 
 // Controller stands for election and acts while it is elected. It ends with its

@@ -99,7 +99,7 @@ func FollowTarget(st *catalog.State, here atoll.UUID, member string, rec catalog
 		}
 	}
 	hasKey := !rec.Encrypted() || slices.Contains(to.Keys, rec.Key.KeyID())
-	capable := hasKey && to.Level >= catalog.LevelFollowClients && slices.Contains(to.Roles, gatewayRole)
+	capable := hasKey && to.Level >= catalog.LevelFollowClients && isGateway(to)
 	return to, capable && to.ID != here && !leaving(st, to) && healthy(st, to) && healthy(st, st.Processes[here])
 }
 

@@ -45,7 +45,7 @@ func Heir(st *catalog.State, here atoll.UUID, more map[atoll.UUID]int64) (catalo
 		if links.Outranked(p.ID) {
 			continue
 		}
-		if p.ID != here && p.API != "" && p.Wire != "" && !leaving(st, p) && slices.Contains(p.Roles, gatewayRole) {
+		if p.ID != here && p.API != "" && p.Wire != "" && !leaving(st, p) && isGateway(p) {
 			all = append(all, p)
 		}
 	}

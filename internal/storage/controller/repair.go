@@ -358,7 +358,7 @@ func (r *repairer) startAmong(w want, stay []atoll.NodeID, nodes []catalog.Node)
 		}
 		can = true
 		switch d := r.nearness(stay, n); {
-		case d[0] < near[0] || d[0] == near[0] && d[1] < near[1]:
+		case nearer(near, d):
 			near, best = d, n
 		case d == near && r.better(w, stay, n, best):
 			best = n
