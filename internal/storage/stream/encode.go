@@ -267,9 +267,7 @@ func (w *encoding) send(b *codedBatch, i int) {
 
 func blockCRCs(p []byte, blocks int) []uint32 {
 	crcs := make([]uint32, blocks)
-	for i := range crcs {
-		crcs[i] = segment.CRC(p[i*atoll.BlockSize:][:atoll.BlockSize])
-	}
+	addSums(p, crcs)
 	return crcs
 }
 

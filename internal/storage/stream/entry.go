@@ -91,9 +91,6 @@ func (e *Entry) Records() int { return len(e.recs) }
 // Blocks returns the number of payload blocks.
 func (e *Entry) Blocks() int { return e.blocks }
 
-// Record returns record i.
-func (e *Entry) Record(i int) segment.Record { return e.recs[i] }
-
 // CRC returns the CRC32C of payload block i, counted over all records. Of an
 // encrypted block it is crypt.Salt.Sum of the ciphertext's, and valid after success.
 func (e *Entry) CRC(i int) uint32 {

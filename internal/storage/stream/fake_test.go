@@ -524,8 +524,6 @@ func (c *fakeCluster) State() *catalog.State {
 	return c.state
 }
 
-func (c *fakeCluster) Changed() <-chan struct{} { return nil }
-
 // change replaces the state by an edited copy.
 func (c *fakeCluster) change(fn func(*catalog.State)) {
 	st := &catalog.State{Nodes: map[atoll.NodeID]catalog.Node{}, Copysets: map[atoll.CopysetID]catalog.Copyset{}}

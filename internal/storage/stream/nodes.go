@@ -23,7 +23,6 @@ import (
 // Catalog is what Nodes needs of the catalog.
 type Catalog interface {
 	State() *catalog.State
-	Changed() <-chan struct{}
 	EnsureCopyset(ctx context.Context, nodes []atoll.NodeID) (catalog.Copyset, error)
 }
 
