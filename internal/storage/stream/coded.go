@@ -3,7 +3,6 @@ package stream
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -137,22 +136,9 @@ func (n *Nodes) suspected(p *peer) bool {
 
 // readShard reads from one shard, and has it repaired when it is damaged.
 func (n *Nodes) readShard(ctx context.Context, p *peer, r *codedReader, shard int, at atoll.BlockNo, dst []byte, sums []uint32) error {
-	began := p.load.begin(n.epoch)
-	var err error
-	if sums != nil && p.sums != nil {
-		err = p.sums.ReadSums(ctx, r.seg, at, dst, sums)
-	} else if err = p.node.Read(ctx, r.seg, at, dst); err == nil {
-		addSums(dst, sums)
-	}
-	p.load.end(n.epoch, began, len(dst))
-	if err != nil {
-		if errors.Is(err, atoll.ErrCorrupt) {
-			n.repairSoon(repairJob{p.id, r.seg, at, atoll.BlockNo(len(dst) / atoll.BlockSize), r.shape})
-		}
+	if err := n.readPeer(ctx, p, r.seg, r.shape, at, dst, sums); err != nil {
 		return fmt.Errorf("node %v, shard %d: %w", p.id, shard, err)
 	}
-	p.load.answered(began)
-	n.noteRead(ctx)
 	return nil
 }
 

@@ -113,6 +113,14 @@ func (n *Nodes) anySuspects() bool {
 
 // readFrom reads from one copy and has it repaired when it is damaged.
 func (n *Nodes) readFrom(ctx context.Context, p *peer, seg atoll.SegmentID, block atoll.BlockNo, dst []byte, sums []uint32) error {
+	if err := n.readPeer(ctx, p, seg, segment.Shape{}, block, dst, sums); err != nil {
+		return fmt.Errorf("node %v: %w", p.id, err)
+	}
+	return nil
+}
+
+// readPeer reads from a shard, or from a replica if shape is zero. It records the node's load and has damage repaired.
+func (n *Nodes) readPeer(ctx context.Context, p *peer, seg atoll.SegmentID, shape segment.Shape, block atoll.BlockNo, dst []byte, sums []uint32) error {
 	began := p.load.begin(n.epoch)
 	var err error
 	if sums != nil && p.sums != nil {
@@ -123,9 +131,9 @@ func (n *Nodes) readFrom(ctx context.Context, p *peer, seg atoll.SegmentID, bloc
 	p.load.end(n.epoch, began, len(dst))
 	if err != nil {
 		if errors.Is(err, atoll.ErrCorrupt) {
-			n.repairSoon(repairJob{p.id, seg, block, atoll.BlockNo(len(dst) / atoll.BlockSize), segment.Shape{}})
+			n.repairSoon(repairJob{p.id, seg, block, atoll.BlockNo(len(dst) / atoll.BlockSize), shape})
 		}
-		return fmt.Errorf("node %v: %w", p.id, err)
+		return err
 	}
 	p.load.answered(began)
 	n.noteRead(ctx)
