@@ -110,9 +110,7 @@ func EncodeHeader(p []byte, h *Head, recs []Record, crcs []uint32) uint32 {
 	}
 	le.PutUint16(p[6:], uint16(len(recs)))
 	le.PutUint16(p[8:], uint16(len(crcs)))
-	le.PutUint64(p[16:], uint64(h.Segment.Medium))
-	le.PutUint32(p[24:], uint32(h.Segment.Ordinal))
-	le.PutUint32(p[28:], uint32(h.Segment.Copyset))
+	putSegment(p[16:], h.Segment)
 	le.PutUint32(p[32:], uint32(h.Offset))
 	le.PutUint32(p[36:], h.Prev)
 	le.PutUint64(p[40:], uint64(h.Epoch))
@@ -181,11 +179,7 @@ func (h Header) Head() Head {
 
 // Segment returns the segment that the batch belongs to.
 func (h Header) Segment() atoll.SegmentID {
-	return atoll.SegmentID{
-		Medium:  atoll.MediumID(le.Uint64(h.p[16:])),
-		Ordinal: atoll.Ordinal(le.Uint32(h.p[24:])),
-		Copyset: atoll.CopysetID(le.Uint32(h.p[28:])),
-	}
+	return getSegment(h.p[16:])
 }
 
 // Offset returns where the header lies in the segment.
