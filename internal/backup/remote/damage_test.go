@@ -108,7 +108,7 @@ func TestFailedRestoreMarksItsCopy(t *testing.T) {
 		}
 	}
 	wantError(t, restores(r, damaged.ID, v), atoll.ErrCorrupt)
-	if copies := must(r.List(t.Context(), testMedium))(t); len(copies) != 2 || !copies[1].Damaged {
+	if copies := must(r.List(t.Context(), testMedium))(t); len(copies) != 2 || copies[0].Damaged || !copies[1].Damaged {
 		t.Errorf("listed %+v", copies)
 	}
 	check(t, restores(r, sound.ID, v))
