@@ -2,6 +2,7 @@ package medium
 
 import (
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -111,6 +112,17 @@ func (m *Medium) NoteRecord(ctx context.Context) {
 		m.lanes[catalog.Hot].rolled.Store(m.appended.Load())
 		m.kick(m.keeps)
 	}
+}
+
+// NoteRecordSoon is NoteRecord in the background, for a caller that must not wait for the nodes.
+// Below the minimum of replicas, the note follows the next append.
+func (m *Medium) NoteRecordSoon() {
+	appended := int64(math.MaxInt64) // writeNote acts when the medium's count differs from this.
+	if m.BelowMinimum() {
+		appended = m.appended.Load()
+	}
+	m.lanes[catalog.Hot].rolled.Store(appended)
+	m.kick(m.keeps)
 }
 
 // appendNote writes one note at a time, because Find takes the last one in the log for the newest.

@@ -27,9 +27,6 @@ import (
 // maxAttachments bounds the number of a volume's attachments.
 const maxAttachments = 64
 
-// noteTimeout bounds how long a fence waits for the volume's log. It must succeed without the nodes too.
-const noteTimeout = 3 * time.Second
-
 // Attachment is a writable block device of a volume.
 type Attachment struct {
 	ID   atoll.UUID `json:"id"`
@@ -75,9 +72,14 @@ func RemoveAttachments(rec *catalog.Medium, id atoll.UUID) []Attachment {
 	return removed
 }
 
+// lists reports whether a record has an attachment.
+func lists(rec catalog.Medium, id atoll.UUID) bool {
+	return slices.ContainsFunc(Attachments(rec), func(a Attachment) bool { return a.ID == id })
+}
+
 // RequireRecorded returns nbd.ErrDetached for an attachment that was fenced.
 func RequireRecorded(rec catalog.Medium, a nbd.Attachment) error {
-	if a.Recorded && !slices.ContainsFunc(Attachments(rec), func(b Attachment) bool { return b.ID == a.ID }) {
+	if a.Recorded && !lists(rec, a.ID) {
 		return fmt.Errorf("volume %q: %w", rec.Name, nbd.ErrDetached)
 	}
 	return nil
@@ -178,26 +180,20 @@ func (v *Volume) withAttachments(ctx context.Context, fn func(catalog.Medium) er
 
 // storeAttachments changes the list and fences the removed attachments. The caller holds v.attached.lock.
 func (v *Volume) storeAttachments(ctx context.Context, change func([]Attachment) []Attachment) error {
+	var before []Attachment
 	var stored catalog.Medium
 	err := v.handle.Medium().Update(ctx, func(m *catalog.Medium) {
-		setAttachments(m, change(Attachments(*m)))
+		before = Attachments(*m)
+		setAttachments(m, change(slices.Clone(before)))
 		stored = *m
 	})
 	if err != nil {
 		return err
 	}
-	return v.endFenced(ctx, stored)
-}
-
-// logFence repeats the record in the volume's log, so that an older metadata backup does not bring
-// fenced attachments back.
-func (v *Volume) logFence(ctx context.Context, fenced []Attachment) {
-	if len(fenced) == 0 || v.handle.Medium().BelowMinimum() {
-		return
+	if slices.ContainsFunc(before, func(a Attachment) bool { return !lists(stored, a.ID) }) {
+		v.handle.Medium().NoteRecordSoon() // An older metadata backup must not undo the fence.
 	}
-	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
-	defer cancel()
-	v.handle.Medium().NoteRecord(ctx)
+	return v.endFenced(ctx, stored)
 }
 
 // Attach records an attachment and returns those that it has fenced. It returns ErrBusy if the volume
@@ -235,7 +231,6 @@ func (v *Volume) Attach(ctx context.Context, a Attachment, force bool) (fenced [
 	if err != nil {
 		return nil, err
 	}
-	v.logFence(ctx, fenced)
 	return fenced, nil
 }
 
@@ -255,9 +250,6 @@ func (v *Volume) fence(ctx context.Context, id atoll.UUID) (fenced []Attachment,
 		kept, fenced = splitAttachments(list, id)
 		return kept
 	})
-	if err == nil {
-		v.logFence(ctx, fenced)
-	}
 	return fenced, err
 }
 
