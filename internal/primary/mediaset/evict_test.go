@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium"
 )
 
 func TestLeastRecentlyUsedCloses(t *testing.T) {
-	simulate(t, func(_ context.Context, s *testServer) {
+	simulate(t, func(ctx context.Context, s *testServer) {
 		limit, asked := s.opts.Memory.MaxMedia(), 0
 		s.OnMemoryShort(func() { asked++ })
 		var media []catalog.Medium
@@ -38,5 +39,16 @@ func TestLeastRecentlyUsedCloses(t *testing.T) {
 			s.check(s.Has(rec.ID) == (i != 2 && i != 3), fmt.Sprintf("medium %d is open: %t", i, s.Has(rec.ID)))
 		}
 		s.wantLetter(s.acquire(media[2]).Volume(), 'a')
+
+		for len(s.Handles()) < limit {
+			open()
+		}
+		abandoned := s.create("abandoned", catalog.KindVolume)
+		m, err := medium.Open(ctx, s.MediumOptions(), abandoned.ID)
+		s.check(err == nil, fmt.Sprint("open: ", err))
+		m.Doubt()
+		s.check(m.Close(ctx) == nil, "close failed")
+		s.acquire(abandoned)
+		s.check(len(s.Handles()) <= limit, "no medium closed for one that was not left clean")
 	})
 }

@@ -175,10 +175,10 @@ func (v *Set) admitOpen(ctx context.Context, id atoll.MediumID) (catalog.Head, e
 	if err != nil {
 		h = catalog.Head{} // medium.Open reports the error.
 	}
+	v.evict(ctx)
 	if !h.Process.IsZero() || h.Since != 0 && !h.Clean {
 		return h, nil
 	}
-	v.evict(ctx)
 	return h, v.opts.Memory.Admit()
 }
 
