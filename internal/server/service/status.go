@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/server/health"
 	"github.com/atollstore/atoll/internal/storage/controller"
 )
@@ -20,12 +21,12 @@ import (
 // server last knew, and with which servers answer now.
 func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error) {
 	var out *atollv1.GetStatusResponse
-	var rising int
+	var rising, minReplicas int
 	var media *controller.MediaCount
 	var voters []string
 	ok, err := b.monitor.WithSession(ctx, func(ctx context.Context) (err error) {
 		out, media = &atollv1.GetStatusResponse{}, nil
-		if rising, err = b.countMedia(ctx, out); err != nil {
+		if rising, minReplicas, err = b.countMedia(ctx, out); err != nil {
 			return err
 		}
 		voters = b.knownVoters(ctx)
@@ -50,7 +51,7 @@ func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error
 	h = health.VisibleHealth(h, !health.PlainUser(ctx))
 	out.Health, out.Reasons, out.Notes, out.Problems = string(h.Grade), h.Reasons, h.Notes, health.ProblemMessages(h.Problems)
 	out.Causes = health.CauseMessages(controller.Causes(st, h.Problems, media))
-	out.Durability, out.Availability = controller.Durability(st, h.Problems), controller.Availability(st, h.Problems, voters, media)
+	out.Durability, out.Availability = controller.Durability(st, h.Problems), controller.Availability(st, h.Problems, voters, media, minReplicas)
 	if out.Stale {
 		st = b.withSilentNodes(st)
 	}
@@ -89,8 +90,8 @@ func (b *Backend) knownVoters(ctx context.Context) []string {
 }
 
 // countMedia fills in the figures that require reading the catalog, and returns how many media are due
-// for more replicas.
-func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse) (rising int, err error) {
+// for more replicas, and the highest minimum of replicas that any has.
+func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse) (rising, minReplicas int, err error) {
 	st, count, usual := b.cat.State(), map[catalog.MediumKind]int32{}, b.defaultReplicas()
 	out.Encryption = b.describeEncryption(st)
 	out.Unprotected = newUnprotected(st)
@@ -100,6 +101,7 @@ func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse
 			out.Encryption.PlaintextMedia++
 		}
 		count[r.Kind]++
+		minReplicas = max(minReplicas, settings.MinReplicas(st, &r))
 		if !r.Policy.IsCoded() && r.Policy.Replicas < usual {
 			out.MediaBelowDefault++
 		}
@@ -108,19 +110,19 @@ func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse
 		}
 	})
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	out.Volumes, out.FileSystems, out.Databases = count[catalog.KindVolume], count[catalog.KindFS], count[catalog.KindDB]
 	trash, err := b.cat.TrashNotes(ctx)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	for _, t := range trash {
 		out.Trashed++
 		out.TrashBytes += t.Bytes
 	}
 	out.Kept, err = b.kept(ctx)
-	return rising, err
+	return rising, minReplicas, err
 }
 
 // describeCluster fills in what this server has in memory.

@@ -311,8 +311,27 @@ func TestDurabilityAndAvailability(t *testing.T) {
 	} {
 		st := edited(servers(3), c.edits...)
 		problems := Health(st).Problems
-		if data, service := Durability(st, problems), Availability(st, problems, c.voters, c.media); data != c.data || service != c.service {
+		if data, service := Durability(st, problems), Availability(st, problems, c.voters, c.media, 0); data != c.data || service != c.service {
 			t.Errorf("got %q and %q, want %q and %q", data, service, c.data, c.service)
+		}
+	}
+}
+
+func TestAvailabilityCountsTheMinimumOfMedia(t *testing.T) {
+	const all = "all media can be read and written"
+	voters := []string{memberID(1), memberID(2), memberID(3)}
+	for _, c := range []struct {
+		st          *catalog.State
+		minReplicas int
+		want        string
+	}{
+		{servers(3), 2, all + ", also if any one server fails"},
+		{servers(3), 3, all + " while servers h1, h2 and h3 run"},
+		{servers(4), 3, all + ", also if any one server fails"},
+		{edited(servers(3), serverDies(3)), 3, "writes wait for min-replicas"},
+	} {
+		if got := Availability(c.st, Health(c.st).Problems, voters, nil, c.minReplicas); got != c.want {
+			t.Errorf("%d nodes, minimum %d: got %q, want %q", len(c.st.Nodes), c.minReplicas, got, c.want)
 		}
 	}
 }

@@ -70,8 +70,10 @@ func copyFails(st *catalog.State) bool {
 }
 
 // Availability says in words what clients can do now, and which servers that depends on. voters are as in
-// JudgeAbsence, but nil if they are not known. media is as in Causes. It is a pure function.
-func Availability(st *catalog.State, problems []catalog.Problem, voters []string, media *MediaCount) string {
+// JudgeAbsence, but nil if they are not known. media is as in Causes. minReplicas is the highest minimum
+// of replicas that any medium has. It is a pure function.
+func Availability(st *catalog.State, problems []catalog.Problem, voters []string, media *MediaCount, minReplicas int) string {
+	minReplicas = max(minReplicas, clusterMinimum(st))
 	has := func(codes ...string) bool { return slices.ContainsFunc(problems, hasCode(codes...)) }
 	switch {
 	case has("catalog-no-quorum"):
@@ -100,7 +102,7 @@ func Availability(st *catalog.State, problems []catalog.Problem, voters []string
 	case slices.ContainsFunc(problems, func(p catalog.Problem) bool { return p.Code == "class-full" && p.Severity == critical }):
 		limits = append(limits, "writes of new data fail for the media of a full class")
 	}
-	if has("below-min-replicas") || writableNodes(st) < clusterMinimum(st) {
+	if has("below-min-replicas") || writableNodes(st) < minReplicas {
 		limits = append(limits, "writes wait for min-replicas")
 	}
 	if has(string(catalog.MirrorNoSource)) {
@@ -116,7 +118,7 @@ func Availability(st *catalog.State, problems []catalog.Problem, voters []string
 	if voters == nil || has("link-broken", "controller-cut-off") { // What a further failure would do is not known.
 		return all
 	}
-	switch needed := indispensable(st, voters); len(needed) {
+	switch needed := indispensable(st, voters, minReplicas); len(needed) {
 	case 0:
 		return all + ", also if any one server fails"
 	case 1:
@@ -142,7 +144,7 @@ func isGateway(p catalog.Process) bool { return slices.Contains(p.Roles, gateway
 
 // indispensable lists the hosts without any one of which the cluster would have no quorum, no gateway,
 // too few nodes for writes, or data that cannot be read.
-func indispensable(st *catalog.State, voters []string) []string {
+func indispensable(st *catalog.State, voters []string, minReplicas int) []string {
 	needed := map[string]bool{}
 	require := func(least int, hosts []string) { // A host is listed once for each thing that it provides.
 		count := map[string]int{}
@@ -170,7 +172,7 @@ func indispensable(st *catalog.State, voters []string) []string {
 	}
 	require(len(voters)/2+1, slices.Collect(maps.Values(votes)))
 	require(1, gateways)
-	require(max(1, mostReplicas(st)-1, clusterMinimum(st)), writers)
+	require(max(1, mostReplicas(st)-1, minReplicas), writers)
 	for _, set := range st.Copysets {
 		var holders []string
 		for _, id := range set.Nodes {
