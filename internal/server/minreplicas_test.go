@@ -1,12 +1,15 @@
 package server
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -160,6 +163,76 @@ func testWritesWaitForMinReplicas(t *testing.T) {
 	go func() { stopped <- first.Stop() }()
 	eventually(t, "the server stops", func() bool { return len(stopped) > 0 })
 	noError(t, <-stopped)
+}
+
+// A medium that waits for replicas fails a snapshot that names it, and a rule copies the other media without it.
+func TestGroupsWithMediumBelowMinimum(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testGroupsWithMediumBelowMinimum)
+}
+
+func testGroupsWithMediumBelowMinimum(t *testing.T) {
+	ctx, must := t.Context(), succeeds(t)
+	first, second := pair(t, Options{})
+	cfg := testConfig(t, testDir(t), "--roles", "node", "--host", "storage", "--disk", testDir(t), "--join", first.cfg.Listen, "--token", token(t, first, 0))
+	storage, c, media := start(t, cfg, Options{}), client(t, first), threeKinds{t, first}
+	for _, kind := range media.names() {
+		request := &atollv1.CreateVolumeRequest{Name: kind, Kind: kind, Replicas: 2}
+		if kind == "volume" {
+			request.SizeBytes = 64 << 20
+		}
+		must(c.Volumes.CreateVolume(ctx, request))
+	}
+	_, wait := media.write("a")
+	wait()
+	strict := map[string]*Server{"near": first, "remote": second}
+	clients := map[string]*redisClient{}
+	for name, primary := range strict {
+		must(c.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Kind: "db", Replicas: 2, MinReplicas: 2}))
+		clients[name] = dialRedis(t, primary)
+		clients[name].want("+OK", "SELECT "+name)
+		clients[name].want("+OK", "SET key a")
+	}
+	status, err := c.Cluster.GetStatus(ctx, &atollv1.GetStatusRequest{})
+	if noError(t, err); !strings.Contains(status.Availability, "storage") {
+		t.Errorf("status does not say that writes depend on the second node's server: %s", status.Availability)
+	}
+
+	mustStop(t, storage)
+	for name, primary := range strict {
+		must(io.WriteString(clients[name], "SET key b\r\n"))
+		eventually(t, "the write waits", func() bool { return strings.Contains(problemCodes(primary), "below-min-replicas "+name) })
+	}
+	begun := time.Now()
+	for name := range strict {
+		brief, cancel := context.WithTimeout(ctx, time.Minute)
+		_, err := c.Versions.CreateVersion(brief, &atollv1.CreateVersionRequest{Media: append(media.names(), name)})
+		cancel()
+		if want(t, err, atoll.ErrUnavailable); !strings.Contains(err.Error(), fmt.Sprintf("database %q", name)) {
+			t.Errorf("the error does not name the medium: %v", err)
+		}
+	}
+	must(first.control.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: &atollv1.Remote{Name: "vault", Address: t.TempDir(), Unencrypted: true}}))
+	must(first.control.SetRemoteRule(ctx, &atollv1.SetRemoteRuleRequest{Name: "all", Remote: "vault", All: true, Keep: "yearly=1"}))
+	eventually(t, "the rule has run", func() bool { return strings.Contains(first.cat.State().RemoteRules["all"].State.Error, "is left out") })
+	_, wait = media.write("b")
+	wait()
+	if took := time.Since(begun); took > virtualtest.Limit(10*time.Second, time.Minute) {
+		t.Errorf("the snapshots, the rule and the writes took %v", took)
+	}
+	eventually(t, "the others are copied as a group", func() bool {
+		list, _ := first.control.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: "vault"})
+		copies := list.GetCopies()
+		return len(copies) == 3 && !slices.ContainsFunc(copies, func(c *atollv1.Copy) bool { return c.Group == "" || c.Group != copies[0].Group })
+	})
+
+	start(t, cfg, Options{})
+	for _, r := range clients {
+		r.want("+OK", "") // This is the reply to the write that has waited.
+		r.want("b", "GET key")
+	}
+	media.read("b")
 }
 
 func TestMinReplicasIsValidated(t *testing.T) {

@@ -61,7 +61,8 @@ func Group(ctx context.Context, volumes []*Volume, opts []BackupOptions) ([]medi
 
 // GroupWith is Group at a moment that others take part in. hold is called when no
 // write to the volumes runs or is let in; they stay at rest until it returns, which it
-// must do soon. If it fails, no version is made.
+// must do soon. If it fails, no version is made. When ctx ends, it waits no longer for a
+// volume that is below its minimum of replicas.
 func GroupWith(ctx context.Context, volumes []*Volume, opts []BackupOptions, hold func(context.Context) error) ([]medium.Version, error) {
 	if len(volumes) != len(opts) || len(volumes) == 0 {
 		return nil, fmt.Errorf("back up %d volumes with %d options: %w", len(volumes), len(opts), atoll.ErrInvalid)
@@ -148,14 +149,14 @@ func runJobs(ctx context.Context, jobs []*job, hold func(context.Context) error)
 	whole, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*atoll.RequestTimeout)
 	defer cancel()
 	if firstError(jobs) == nil && ctx.Err() == nil {
-		shutAndLog(whole, jobs, hold)
+		shutAndLog(whole, ctx, jobs, hold)
 	}
 	for _, j := range jobs {
 		j.end(ctx)
 	}
 	if err := firstError(jobs); err != nil {
 		for _, j := range jobs {
-			j.disown(whole)
+			j.step(whole, ctx, j.disown)
 		}
 		return err
 	}
@@ -175,16 +176,20 @@ func runJobs(ctx context.Context, jobs []*job, hold func(context.Context) error)
 
 // shutAndLog shuts all gates, waits for what is in flight, writes the records
 // and makes those that were written happen. The moment of a group is when all
-// gates are shut and quiet and all fences are up.
-func shutAndLog(ctx context.Context, jobs []*job, hold func(context.Context) error) {
+// gates are shut and quiet and all fences are up. caller is as in job.step.
+func shutAndLog(ctx, caller context.Context, jobs []*job, hold func(context.Context) error) {
 	quiet, cancel := context.WithTimeout(ctx, shutLimit)
 	if hold != nil { // memory is closed first: making room in it takes open gates
-		each(jobs, func(j *job) { j.err = j.rest(quiet) })
+		each(jobs, func(j *job) {
+			j.step(quiet, caller, func(ctx context.Context) { j.err = j.rest(ctx) })
+		})
 	}
 	for _, j := range jobs {
 		j.shut()
 	}
-	each(jobs, func(j *job) { j.err = cmp.Or(j.err, j.quiet(quiet)) })
+	each(jobs, func(j *job) {
+		j.step(quiet, caller, func(ctx context.Context) { j.err = cmp.Or(j.err, j.quiet(ctx)) })
+	})
 	if firstError(jobs) == nil {
 		raiseFences(jobs)
 		if hold != nil {
@@ -200,12 +205,12 @@ func shutAndLog(ctx context.Context, jobs []*job, hold func(context.Context) err
 	if firstError(jobs) == nil {
 		each(jobs, func(j *job) {
 			if j.fenced {
-				j.err = j.v.wb.clear(ctx)
+				j.step(ctx, caller, func(ctx context.Context) { j.err = j.v.wb.clear(ctx) })
 			}
 		})
 	}
 	if firstError(jobs) == nil {
-		each(jobs, func(j *job) { j.log(ctx) })
+		each(jobs, func(j *job) { j.step(ctx, caller, j.log) })
 	}
 	for _, j := range jobs {
 		if j.logged {

@@ -1,11 +1,9 @@
 package mediaset
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -19,7 +17,7 @@ import (
 // here freeze the engine for a snapshot, and close it for a restore.
 
 // BackUp makes versions of several open media at one point in time. hold, if it is not nil,
-// runs at that point.
+// runs at that point. BackUp returns ErrUnavailable if a medium is below its minimum of replicas, or falls below it.
 func BackUp(ctx context.Context, open []*Handle, opts []volume.BackupOptions, hold func(context.Context) error) (made []medium.Version, err error) {
 	for _, o := range open {
 		o.export.AwaitReplay(ctx)
@@ -28,31 +26,11 @@ func BackUp(ctx context.Context, open []*Handle, opts []volume.BackupOptions, ho
 	for i, o := range open {
 		vols[i] = o.volume
 	}
-	order := slices.Clone(open) // All callers lock media in the order of their IDs.
-	slices.SortFunc(order, func(a, b *Handle) int { return cmp.Compare(a.id, b.id) })
-	err = freeze(ctx, order, func(ctx context.Context) (err error) {
+	err = whileFrozen(ctx, open, func(ctx context.Context) (err error) {
 		made, err = volume.GroupWith(ctx, vols, opts, hold)
 		return err
 	})
 	return made, err
-}
-
-// freeze runs fn while the engines of all the given media are frozen.
-func freeze(ctx context.Context, open []*Handle, fn func(context.Context) error) error {
-	if len(open) == 0 {
-		return fn(ctx)
-	}
-	i := &open[0].slot
-	i.mu.RLock() // The lock keeps the engine from being replaced.
-	defer i.mu.RUnlock()
-	if i.importer() != nil {
-		return errImporting(open[0].medium.Info())
-	}
-	next := func(ctx context.Context) error { return freeze(ctx, open[1:], fn) }
-	if i.engine == nil {
-		return next(ctx)
-	}
-	return i.engine.Freeze(ctx, next)
 }
 
 // Backup makes a version of the medium.

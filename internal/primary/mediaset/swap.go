@@ -157,7 +157,7 @@ func (v *Set) logName(ctx context.Context, o *Handle) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 	defer cancel()
-	return freeze(ctx, []*Handle{o}, func(context.Context) error { return nil })
+	return o.freezeEngine(ctx, func(context.Context) error { return nil })
 }
 
 // LeaveIfRenamed releases a new handle, and returns ErrRenamed, if its medium has lost the

@@ -72,7 +72,7 @@ func (b *Backend) flushIndexes(ctx context.Context, names []string) {
 		if err != nil || ctx.Err() != nil {
 			return
 		}
-		if o := b.volumes.Lookup(rec.ID); o != nil && o.Volume().HasSpace(flushSpace) {
+		if o := b.volumes.Lookup(rec.ID); o != nil && o.Volume().HasSpace(flushSpace) && !o.Volume().BelowMinimum() {
 			o.Slot().FlushIndex(ctx)
 		}
 	}

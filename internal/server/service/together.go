@@ -3,22 +3,17 @@ package service
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
 )
 
-const (
-	// A snapshot of a group may take snapshotLimit, and snapshotLimitEach more for each medium.
-	snapshotLimit     = 15 * time.Second
-	snapshotLimitEach = 100 * time.Millisecond
-	// parallelProbes is how many media are tried concurrently after their group has failed.
-	parallelProbes = 16
-)
+// parallelProbes is how many media are tried concurrently after their group has failed.
+const parallelProbes = 16
 
 // SnapshotAvailable makes versions of one instant of those media that can take one, and returns a
 // version or an error for each medium. If media work alone but not together, their versions are of
@@ -74,7 +69,7 @@ func snapshotAvailable(media []catalog.Medium, take func(...catalog.Medium) ([]*
 
 // snapshot makes versions of exactly these media, at one instant.
 func (b *Backend) snapshot(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, error) {
-	ctx, cancel := context.WithTimeout(ctx, snapshotLimit+time.Duration(len(media))*snapshotLimitEach)
+	ctx, cancel := context.WithTimeout(ctx, mediaset.SnapshotLimit(len(media)))
 	defer cancel()
 	q := &atollv1.CreateVersionRequest{Memo: memo, Properties: props}
 	for _, rec := range media {
