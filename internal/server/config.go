@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"net"
@@ -520,7 +521,7 @@ func (c *Config) check() error {
 	if c.LogFormat != "text" && c.LogFormat != "json" {
 		return c.refuse("log-format", "want text or json")
 	}
-	if err := c.checkSharedNames(); err != nil {
+	if err := cmp.Or(c.checkSharedNames(), c.checkCertifiedHosts()); err != nil {
 		return err
 	}
 	return c.checkPeers()

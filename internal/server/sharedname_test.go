@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
@@ -41,6 +42,49 @@ func TestS3HostFitsACertificate(t *testing.T) {
 			t.Errorf("%q: %v", addr, err)
 		}
 	}
+}
+
+// longName has the 253 characters that a DNS name may have.
+func longName(letter string) string {
+	return strings.Repeat(strings.Repeat(letter, 60)+".", 4) + "localhost"
+}
+
+func TestHostSettingsFitACertificate(t *testing.T) {
+	for key, port := range map[string]string{
+		"advertise": "", "client-advertise": "", "redis-advertise": "", "shared-name": "", "s3-domain": "", "listen": ":7400", "nbd": ":10809", "redis": ":6380", "s3": ":9000",
+	} {
+		if _, err := load(t, nil, "--"+key, longName("a")+port); err != nil {
+			t.Errorf("%s: %v", key, err)
+		}
+		for host, reason := range map[string]string{"a" + longName("a"): "253 characters", strings.Repeat("a", 64) + ".localhost": "63 characters", "(none)": "'('"} {
+			_, err := load(t, nil, "--"+key, host+port)
+			if err == nil || !strings.HasPrefix(err.Error(), "setting "+key+" = ") || !strings.Contains(err.Error(), reason) {
+				t.Errorf("%s = %s: got %v, want the setting and %q", key, host, err, reason)
+			}
+		}
+	}
+}
+
+// A server with the longest names joins, gets more of them by a renewal, and attaches volumes for such a host.
+func TestLongHostNames(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	virtualtest.Run(t, testLongHostNames)
+}
+
+func testLongHostNames(t *testing.T) {
+	first := start(t, testConfig(t, testDir(t), "--host", longName("a"), "--shared-name", longName("s")), Options{})
+	cfg := testConfig(t, testDir(t), clienttest.GatewayFlags(t, first, "--host", longName("b"), "--client-advertise", longName("b"))...)
+	mustStop(t, start(t, cfg, Options{}))
+	cfg.S3Domains = []string{longName("c")[10:]}
+	second := start(t, cfg, Options{})
+	eventually(t, "the certificate has the names", func() bool {
+		return second.home.Identity.Member().Names([]string{longName("b"), "photos." + cfg.S3Domains[0]})
+	})
+	create(t, second, "disk", "")
+	volumes := client(t, second).Volumes
+	succeeds(t)(volumes.AttachVolume(t.Context(), &atollv1.AttachVolumeRequest{Name: "disk", Id: atoll.UUID{1}.String(), Host: longName("b")}))
+	succeeds(t)(volumes.WatchFreeze(t.Context(), &atollv1.WatchFreezeRequest{Name: "disk", Host: longName("b"), Id: "earlier"}))
 }
 
 // Clients that trust the cluster's CA can use every address of S3, also at a server without the CA's key.

@@ -203,22 +203,23 @@ func (g *Grant) check() error {
 		return fmt.Errorf("member id %q: want 1 to 64 letters, digits, '-', '_' or '.': %w", g.Member, atoll.ErrInvalid)
 	case len(g.Roles) > maxRoles || slices.ContainsFunc(g.Roles, func(r string) bool { return !plain(r) }):
 		return fmt.Errorf("roles %q of member %q: %w", g.Roles, g.Member, atoll.ErrInvalid)
-	case len(g.Hosts) > maxHosts || slices.ContainsFunc(g.Hosts, badHost):
-		return fmt.Errorf("hosts %q of member %q: %w", g.Hosts, g.Member, atoll.ErrInvalid)
+	case len(g.Hosts) > maxHosts:
+		return fmt.Errorf("%d hosts of member %q: want at most %d: %w", len(g.Hosts), g.Member, maxHosts, atoll.ErrInvalid)
 	case g.Life < 0 || g.Life > MaxMemberLife:
 		return fmt.Errorf("certificate of member %q for %v: want at most %v: %w", g.Member, g.Life, MaxMemberLife, atoll.ErrInvalid)
 	}
+	for _, h := range g.Hosts {
+		if fault := HostFault(h); fault != "" && !IsWildcard(h) {
+			return fmt.Errorf("host %.300q of member %q: %s: %w", h, g.Member, fault, atoll.ErrInvalid)
+		}
+	}
 	return nil
-}
-
-func badHost(h string) bool {
-	return net.ParseIP(h) == nil && !plain(h) && !IsWildcard(h) || len(h) > 253
 }
 
 // IsWildcard reports whether h is a wildcard that a CA signs. Its domain has two labels or more, as TLS clients demand.
 func IsWildcard(h string) bool {
 	domain, ok := strings.CutPrefix(h, "*.")
-	return ok && plain(domain) && strings.Contains(strings.Trim(domain, "."), ".")
+	return ok && len(h) <= MaxHostName && nameFault(domain) == "" && strings.Contains(strings.Trim(domain, "."), ".")
 }
 
 // plain reports whether s is a simple name.

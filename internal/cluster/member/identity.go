@@ -93,17 +93,20 @@ func (s *Membership) renewCertificate(ctx context.Context, m *pki.Member) error 
 		return err
 	}
 	by := cmp.Or(s.cat.State().Authorities.Signing.Hash, m.CAHash())
-	hosts := append(s.cfg.names(), s.cfg.wildcards(s.cat.State().Cluster.Level)...)
+	wildcards := s.cfg.wildcards(s.cat.State().Cluster.Level)
+	hosts := append(s.cfg.names(), wildcards...)
 	var cert, from []byte
 	if ca := s.home.Authority(); ca != nil {
 		from = ca.CertPEM()
 		cert, err = ca.IssueRequest(req.PEM(), pki.Grant{Member: m.ID(), Roles: m.Roles(), Hosts: hosts}, time.Now())
 	} else {
 		var r *atollv1.RenewCertificateResponse
-		r, err = viaController(ctx, s, &atollv1.RenewCertificateRequest{Csr: req.PEM(), Hosts: hosts},
-			func(c *api.Client) Method[atollv1.RenewCertificateRequest, atollv1.RenewCertificateResponse] {
-				return c.Members.RenewCertificate
-			})
+		r, err = requestRenewal(m, by, append(s.cfg.requiredNames(), wildcards...), hosts, func(hosts []string) (*atollv1.RenewCertificateResponse, error) {
+			return viaController(ctx, s, &atollv1.RenewCertificateRequest{Csr: req.PEM(), Hosts: hosts},
+				func(c *api.Client) Method[atollv1.RenewCertificateRequest, atollv1.RenewCertificateResponse] {
+					return c.Members.RenewCertificate
+				})
+		})
 		cert, from = r.GetCertificate(), r.GetCa()
 	}
 	if err != nil {

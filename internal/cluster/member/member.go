@@ -339,8 +339,10 @@ func (h *Home) join(ctx context.Context, cfg *Config) error {
 	if cfg.has(ControllerRole) && len(cfg.Etcd) == 0 {
 		peer = peerURL(cfg)
 	}
-	resp, err := c.Cluster.Join(ctx, &atollv1.JoinRequest{
-		Token: cfg.Token, Csr: req.PEM(), Roles: cfg.Roles, PeerUrl: peer, Name: cfg.Host, Hosts: cfg.names(),
+	resp, err := requestCertificate(cfg.names(), func(hosts []string) (*atollv1.JoinResponse, error) {
+		return c.Cluster.Join(ctx, &atollv1.JoinRequest{
+			Token: cfg.Token, Csr: req.PEM(), Roles: cfg.Roles, PeerUrl: peer, Name: cfg.Host, Hosts: hosts,
+		})
 	})
 	if err != nil {
 		return fmt.Errorf("join the cluster at %s: %w", cfg.Join, err)
@@ -413,8 +415,10 @@ func (c *Config) names() []string {
 			hosts = append(hosts, h)
 		}
 	}
-	name, _ := os.Hostname() // A machine without a name needs none in its certificate.
-	add(cmp.Or(c.Hostname, name))
+	name, _ := os.Hostname() // A machine without a valid name, such as the kernel's "(none)", needs none in its certificate.
+	if name = cmp.Or(c.Hostname, name); pki.HostFault(name) == "" {
+		add(name)
+	}
 	for _, name := range c.clientNames() {
 		add(name)
 	}

@@ -11,13 +11,18 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/pki"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/primary/export"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 )
 
-// maxAttachmentText bounds an attachment's host and slot.
-const maxAttachmentText = 128
+const (
+	// maxAttachmentHost bounds an attachment's host, which is a node's DNS name under Kubernetes.
+	maxAttachmentHost = pki.MaxHostName
+	// maxAttachmentText bounds an attachment's slot, and the ID of a freeze.
+	maxAttachmentText = 128
+)
 
 // AttachVolume implements api.Backend.
 func (b *Backend) AttachVolume(ctx context.Context, r *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error) {
@@ -34,8 +39,8 @@ func (b *Backend) attachVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 	if err != nil {
 		return nil, err
 	}
-	if r.Host == "" || max(len(r.Host), len(r.Slot)) > maxAttachmentText || strings.ContainsFunc(r.Host+r.Slot, unicode.IsControl) {
-		return nil, fmt.Errorf("attach volume %q: want a host, and host and slot of at most %d printable bytes: %w", rec.Name, maxAttachmentText, atoll.ErrInvalid)
+	if r.Host == "" || len(r.Host) > maxAttachmentHost || len(r.Slot) > maxAttachmentText || strings.ContainsFunc(r.Host+r.Slot, unicode.IsControl) {
+		return nil, fmt.Errorf("attach volume %q: want a host of 1 to %d printable bytes, and a slot of at most %d: %w", rec.Name, maxAttachmentHost, maxAttachmentText, atoll.ErrInvalid)
 	}
 	a := export.Attachment{ID: id, Host: r.Host, Slot: r.Slot, Exclusive: r.Exclusive, Created: time.Now().UTC()}
 	var fenced []export.Attachment

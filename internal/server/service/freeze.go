@@ -24,7 +24,7 @@ const maxFreezeError = 1024
 
 // FreezeVolume implements api.Backend.
 func (b *Backend) FreezeVolume(ctx context.Context, r *atollv1.FreezeVolumeRequest) (*atollv1.FreezeVolumeResponse, error) {
-	if err := checkFreezeText("id", r.Id); err != nil {
+	if err := checkFreezeText("id", r.Id, maxAttachmentText); err != nil {
 		return nil, err
 	}
 	rec, err := naming.Find(ctx, b.cat, r.Name)
@@ -65,7 +65,7 @@ func (b *Backend) ThawVolume(ctx context.Context, r *atollv1.ThawVolumeRequest) 
 
 // WatchFreeze implements api.Backend.
 func (b *Backend) WatchFreeze(ctx context.Context, r *atollv1.WatchFreezeRequest) (*atollv1.WatchFreezeResponse, error) {
-	if err := checkFreezeText("host", r.Host); err != nil {
+	if err := checkFreezeText("host", r.Host, maxAttachmentHost); err != nil {
 		return nil, err
 	}
 	if len(r.Id) > maxAttachmentText || len(r.Error) > maxFreezeError {
@@ -86,9 +86,9 @@ func (b *Backend) WatchFreeze(ctx context.Context, r *atollv1.WatchFreezeRequest
 	return &atollv1.WatchFreezeResponse{Id: id}, err
 }
 
-func checkFreezeText(field, text string) error {
-	if text == "" || len(text) > maxAttachmentText || strings.ContainsFunc(text, unicode.IsControl) {
-		return fmt.Errorf("%s of a freeze: want 1 to %d printable bytes: %w", field, maxAttachmentText, atoll.ErrInvalid)
+func checkFreezeText(field, text string, limit int) error {
+	if text == "" || len(text) > limit || strings.ContainsFunc(text, unicode.IsControl) {
+		return fmt.Errorf("%s of a freeze: want 1 to %d printable bytes: %w", field, limit, atoll.ErrInvalid)
 	}
 	return nil
 }

@@ -62,5 +62,5 @@ func checkHost(st *catalog.State, host string) error {
 	if hosts[host] {
 		return nil
 	}
-	return api.WithHint(fmt.Errorf("host %.64q: %w", host, atoll.ErrNotExist), "the hosts are "+strings.Join(slices.Sorted(maps.Keys(hosts)), ", "))
+	return api.WithHint(fmt.Errorf("host %.253q: %w", host, atoll.ErrNotExist), "the hosts are "+strings.Join(slices.Sorted(maps.Keys(hosts)), ", "))
 }
