@@ -65,6 +65,7 @@ func (s *testServer) snapshotWithin(limit time.Duration, media []*Handle, hold f
 	case err := <-done:
 		return made, err
 	case <-time.After(limit):
+		s.process.Defer(func() { <-done }) // A close that waited for the engines' locks would stop the clock.
 		s.t.Fatalf("a snapshot of %d media has not ended after %v", len(media), limit)
 		return nil, nil
 	}
