@@ -227,7 +227,13 @@ func testGroupsWithMediumBelowMinimum(t *testing.T) {
 		return len(copies) == 3 && !slices.ContainsFunc(copies, func(c *atollv1.Copy) bool { return c.Group == "" || c.Group != copies[0].Group })
 	})
 
+	alone := &atollv1.CreateVersionRequest{Media: []string{"near"}}
+	want(t, errorOf(c.Versions.CreateVersion(ctx, alone)), atoll.ErrUnavailable)
+	snapshot := make(chan error, 1) // A snapshot of one medium outlasts a node's restart.
+	go func() { snapshot <- errorOf(c.Versions.CreateVersion(ctx, alone)) }()
+	time.Sleep(time.Second)
 	start(t, cfg, Options{})
+	noError(t, <-snapshot)
 	for _, r := range clients {
 		r.want("+OK", "") // This is the reply to the write that has waited.
 		r.want("b", "GET key")

@@ -48,6 +48,19 @@ func whileFrozen(ctx context.Context, open []*Handle, fn func(context.Context) e
 	return err
 }
 
+// minimumWait is how long a snapshot of a single medium waits for its minimum of replicas.
+const minimumWait = 2 * atoll.RequestTimeout
+
+// AwaitMinimum lets a snapshot of a single medium outlast the restart of a node. Nothing is frozen meanwhile.
+// If the minimum of replicas does not return, the snapshot reports that.
+func (o *Handle) AwaitMinimum(ctx context.Context) {
+	if o.medium.BelowMinimum() {
+		ctx, cancel := context.WithTimeout(ctx, minimumWait)
+		defer cancel()
+		_ = Poll(ctx, o, func() bool { return !o.medium.BelowMinimum() })
+	}
+}
+
 // refuseBelowMinimum returns ErrUnavailable for the first medium whose writes would wait for replicas.
 func refuseBelowMinimum(open []*Handle) error {
 	for _, o := range open {

@@ -35,6 +35,7 @@ func BackUp(ctx context.Context, open []*Handle, opts []volume.BackupOptions, ho
 
 // Backup makes a version of the medium.
 func (o *Handle) Backup(ctx context.Context, opts volume.BackupOptions) (medium.Version, error) {
+	o.AwaitMinimum(ctx)
 	made, err := BackUp(ctx, []*Handle{o}, []volume.BackupOptions{opts}, nil)
 	if err != nil {
 		return medium.Version{}, err

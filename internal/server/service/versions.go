@@ -23,6 +23,7 @@ import (
 	"github.com/atollstore/atoll/internal/primary/mediaset"
 	"github.com/atollstore/atoll/internal/primary/naming"
 	"github.com/atollstore/atoll/internal/primary/route"
+	"github.com/atollstore/atoll/internal/server/maintenance"
 )
 
 // propGroup is the property of versions that were made at one point.
@@ -198,6 +199,11 @@ func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *
 		if r.Properties[mediaset.PropTemporary] != "" || r.Properties[ingest.PropMirrorSnapshot] != "" {
 			opts[i].Flags = medium.FlagInternal
 		}
+	}
+	// Groups, rules and schedules do not wait for replicas, since their other media would wait too.
+	automatic := props[medium.PropForRemote] != "" || props[maintenance.PropMadeBy] != ""
+	if group == "" && !automatic {
+		open[0].AwaitMinimum(ctx)
 	}
 	made, err := mediaset.BackUp(ctx, open, opts, hold)
 	err = naming.Named(err, recs...)
