@@ -82,8 +82,7 @@ func (k *Key) covers(b Bucket) bool {
 // objects that were deleted since.
 func (b Bucket) isPublic(s scope, subject string) bool {
 	for _, g := range b.Rules.Public {
-		covers := subject == g.Prefix || !g.Exact && strings.HasPrefix(subject, g.Prefix)
-		allows := covers && g.List == (s == listScope)
+		allows := g.covers(subject) && g.List == (s == listScope)
 		if b.Version == "" && (s == presentScope || allows) {
 			return true
 		}

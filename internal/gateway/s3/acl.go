@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// An ACL gives the bucket's owner full control, and may let anyone read. Any other is refused (OB8).
+// An ACL gives the bucket's owner full control, and may let anyone read. Any other is refused (OB8). It takes away
+// nothing that the policy allows.
 
 const (
 	headerACL  = "X-Amz-Acl"
@@ -15,9 +16,9 @@ const (
 )
 
 var (
-	errOtherACL       = notImplemented("ACLs other than private and public-read")
-	errBlockedACL     = accessDenied("The bucket's public access block refuses public ACLs.")
-	errPublicByPolicy = accessDenied("The ACL private cannot be met, because the bucket's policy lets anyone read this. Send no ACL, or change the policy.")
+	errOtherACL      = notImplemented("ACLs other than private and public-read")
+	errBlockedACL    = accessDenied("The bucket's public access block refuses public ACLs.")
+	errPrivateDenied = accessDenied("The bucket's policy denies the ACL private for this. Send no ACL, or change the policy.")
 )
 
 // checkCannedACL refuses an ACL that Atoll would not enforce, or that the owner has blocked.
@@ -117,8 +118,8 @@ func (q *request) checkBucketACL(acl string, rules *Rules) error {
 	switch {
 	case err != nil:
 		return err
-	case acl == aclPrivate && slices.ContainsFunc(rules.Public, func(g grant) bool { return !g.ACL }):
-		return errPublicByPolicy
+	case acl == aclPrivate && rules.deniesPrivate(actionPutBucketACL, ""):
+		return errPrivateDenied
 	case acl == aclPublic:
 		return q.CheckACLLevel()
 	}
@@ -149,9 +150,17 @@ func (q *request) finishCreation(b Bucket, isNew bool) (err error) {
 	if err := checkCannedACL(acl, accessBlock{}); err != nil {
 		return err
 	}
-	states := acl == aclPublic || acl == aclPrivate
-	if !isNew && states && b.isPublic(listScope, "") != (acl == aclPublic) {
+	if !isNew && b.contradicts(acl) {
 		return refuse(409, "BucketAlreadyOwnedByYou", "The bucket exists, with another ACL.")
 	}
 	return q.finish(http.StatusOK)
+}
+
+// contradicts reports whether an existing bucket cannot pass for one that was created with an ACL.
+func (b Bucket) contradicts(acl string) bool {
+	listable := b.isPublic(listScope, "")
+	if acl == aclPrivate && listable {
+		return slices.Contains(b.Rules.Public, grant{List: true, ACL: true}) || b.Rules.deniesPrivate(actionPutBucketACL, "")
+	}
+	return acl == aclPublic && !listable
 }

@@ -54,12 +54,14 @@ func TestACLsFollowThePolicy(t *testing.T) {
 	g.putWithACL(403, "/k", aclPublic)
 	g.putWithACL(200, "/open/k", aclPublic)
 	for _, target := range []string{"/open/new", "//open/new", "/open/k?acl", "?acl"} {
-		g.putWithACL(403, target, aclPrivate)
+		g.putWithACL(200, target, aclPrivate)
 		g.putWithACL(501, target, "public-read-write")
 		g.putWithACL(501, target, "authenticated-read")
 	}
-	g.want(403, "cannot be met", requestOf("alice", "POST", "/alice/open/new?uploads", "", headerACL, aclPrivate))
-	g.want(404, "", requestOf("", "GET", "/alice/open/new", ""))
+	g.want(200, "", requestOf("alice", "POST", "/alice/open/new?uploads", "", headerACL, aclPrivate))
+	g.want(200, "", requestOf("alice", "PUT", "/alice/open/copy", "", headerCopySource, "alice/open/k", headerACL, aclPrivate))
+	g.wantPublic("/open/new", true)
+	g.wantPublic("/open/copy", true)
 	g.setBlock("RestrictPublicBuckets", "BlockPublicPolicy")
 	g.wantPublic("/open/k", false)
 	g.want(403, "", requestOf("alice", "PUT", "/alice?policy", openPolicy))
@@ -67,6 +69,85 @@ func TestACLsFollowThePolicy(t *testing.T) {
 	g.wantPublic("/open/k", true)
 	g.want(204, "", requestOf("alice", "DELETE", "/alice?policy", ""))
 	g.wantPublic("/open/k", false)
+}
+
+// policyWith returns a policy that lets anyone list the bucket and read below open/, and has further statements.
+func policyWith(statements ...string) string {
+	const allow = `{"Effect":"Allow","Principal":"*","Action":["s3:GetObject","s3:ListBucket"],"Resource":["arn:aws:s3:::alice","arn:aws:s3:::alice/open/*"]}`
+	return `{"Statement":[` + strings.Join(append(statements, allow), ",") + `]}`
+}
+
+// denyPrivate returns a statement that denies the ACL private for the bucket and below open/. actions is JSON.
+func denyPrivate(actions string) string {
+	return `{"Effect":"Deny","Principal":"*","Action":` + actions + `,"Resource":["arn:aws:s3:::alice","arn:aws:s3:::alice/open/*"],` +
+		`"Condition":{"StringEquals":{"s3:x-amz-acl":"private"}}}`
+}
+
+// rclone creates the bucket with the ACL private before it uploads.
+func TestCreateBucketThatThePolicyLists(t *testing.T) {
+	g := newWithACLs(t)
+	g.want(204, "", requestOf("alice", "PUT", "/alice?policy", policyWith()))
+	g.putWithACL(200, "", aclPrivate)
+	g.wantPublic("", true)
+}
+
+func TestPolicyDeniesPrivate(t *testing.T) {
+	g := newWithACLs(t)
+	g.putWithACL(200, "/open/k", aclPrivate)
+	privateBody := g.want(200, "", requestOf("alice", "GET", "/alice/open/k?acl", "")).Body.String()
+	g.want(204, "", requestOf("alice", "PUT", "/alice?policy", policyWith(denyPrivate(`["s3:PutObject","s3:PutObjectAcl","s3:PutBucketAcl"]`))))
+	g.setBlock() // The denial must outlast a change of other rules.
+	for _, target := range []string{"/open/new", "//open/new", "/open/k?acl", "?acl"} {
+		g.putWithACL(403, target, aclPrivate)
+	}
+	g.want(403, "denies the ACL private", requestOf("alice", "POST", "/alice/open/new?uploads", "", headerACL, aclPrivate))
+	g.want(403, "", requestOf("alice", "PUT", "/alice/open/new", "", headerCopySource, "alice/open/k", headerACL, aclPrivate))
+	g.want(403, "", requestOf("alice", "PUT", "/alice/open/k?acl", privateBody))
+	g.want(404, "", requestOf("", "GET", "/alice/open/new", ""))
+	g.putWithACL(409, "", aclPrivate)
+
+	g.putWithACL(200, "/elsewhere", aclPrivate)
+	g.putWithACL(200, "/open/new", "")
+	g.putWithACL(200, "/open/new", aclPublic)
+	g.want(204, "", requestOf("alice", "DELETE", "/alice/open/new", "", headerACL, aclPrivate))
+
+	g.want(204, "", requestOf("alice", "PUT", "/alice?policy", policyWith(denyPrivate(`"s3:PutObject"`))))
+	g.putWithACL(403, "/open/new", aclPrivate)
+	for _, target := range []string{"/open/k?acl", "?acl", ""} {
+		g.putWithACL(200, target, aclPrivate)
+	}
+}
+
+func TestFormWithACLPrivate(t *testing.T) {
+	g := newWithACLs(t)
+	conditions := strings.Replace(formPolicy, `{"key":"new"}`, `{"key":"new"},{"acl":"private"}`, 1)
+	for status, policy := range map[int]string{204: policyWith(), 403: policyWith(denyPrivate(`"s3:PutObject"`))} {
+		g.want(204, "", requestOf("alice", "PUT", "/alice?policy", strings.ReplaceAll(policy, "open/*", "new")))
+		g.want(status, "", formOf(t, conditions, "text", "acl", aclPrivate))
+	}
+}
+
+// Any other denial would promise what some servers do not enforce.
+func TestOtherDenialsAreRefused(t *testing.T) {
+	g := newWithACLs(t)
+	for _, c := range []struct {
+		status   int
+		old, new string
+	}{
+		{501, `"private"`, `"public-read"`},
+		{501, `"private"`, `["private","public-read"]`},
+		{501, `"private"`, `[]`},
+		{501, `"private"`, `"private","s3:prefix":"a"`},
+		{501, `"StringEquals"`, `"StringNotEquals"`},
+		{501, `"Condition":{`, `"Condition":{"Bool":{"aws:SecureTransport":"false"},`},
+		{501, `"s3:PutObject"`, `["s3:PutObject","s3:GetObject"]`},
+		{501, `"Principal":"*"`, `"Principal":{"AWS":"bob"}`},
+		{501, `open/*`, `*.jpg`},
+		{400, `:alice/`, `:other/`},
+	} {
+		statement := strings.Replace(denyPrivate(`"s3:PutObject"`), c.old, c.new, 1)
+		g.want(c.status, "", requestOf("alice", "PUT", "/alice?policy", policyWith(statement)))
+	}
 }
 
 func TestPublicObjectsNeedTheOwnersConsent(t *testing.T) {

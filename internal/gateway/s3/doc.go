@@ -23,5 +23,6 @@
 //	OB5  A request for anything that is not implemented is refused before it changes anything.
 //	OB6  Symbolic links are never followed, so a key that is limited to a prefix stays below it.
 //	OB7  A signature covers all that selects the operation and its object, with V2 too.
-//	OB8  An ACL is enforced or refused, unless the bucket's owner has asked to ignore public ones.
+//	OB8  An ACL is enforced or refused, unless the bucket's owner has asked to ignore public ones. As at
+//	     Amazon, it takes away nothing that the policy allows.
 package s3

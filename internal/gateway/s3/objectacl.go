@@ -20,11 +20,10 @@ func (q *request) checkObjectACL(acl string) error {
 	if err := checkCannedACL(acl, block); err != nil || acl == "" {
 		return err
 	}
-	byPolicy := q.bucket.isPublic(objectScope, q.objectKey)
-	accepted := byPolicy || q.bucket.allowsPublicObjects() || block.IgnoreACLs
+	accepted := q.bucket.isPublic(objectScope, q.objectKey) || q.bucket.allowsPublicObjects() || block.IgnoreACLs
 	switch {
-	case acl == aclPrivate && byPolicy:
-		return errPublicByPolicy
+	case acl == aclPrivate && q.bucket.Rules.deniesPrivate(q.op.aclAction(), q.objectKey):
+		return errPrivateDenied
 	case acl == aclPublic && !accepted:
 		return accessDenied("The bucket's owner has not allowed the ACL public-read. The owner can set a bucket policy that covers this key, or " +
 			"a public access block: BlockPublicAcls=false makes such objects public, and IgnorePublicAcls=true keeps them private.")

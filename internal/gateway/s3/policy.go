@@ -14,7 +14,10 @@ const (
 	maxPolicy = 20 << 10
 	// maxGrants bounds the keys and prefixes of a policy, which every anonymous request is compared with.
 	maxGrants = 1000
+	arnPrefix = "arn:aws:s3:::"
 )
+
+var errOtherResource = malformedPolicy("A resource must be this bucket, or keys in it.")
 
 // grant lets anyone read the objects with a prefix, or list them.
 type grant struct {
@@ -22,6 +25,10 @@ type grant struct {
 	Exact  bool   `json:"exact,omitempty"` // Only this very key, or this very prefix of a listing, is meant.
 	List   bool   `json:"list,omitempty"`
 	ACL    bool   `json:"acl,omitempty"` // The grant comes from ACLs, not from the policy.
+}
+
+func (g grant) covers(subject string) bool {
+	return subject == g.Prefix || !g.Exact && strings.HasPrefix(subject, g.Prefix)
 }
 
 // oneOrMore is a JSON array that may be written as its only element.
@@ -51,8 +58,8 @@ type statement struct {
 
 func malformedPolicy(why string) error { return refuse(400, "MalformedPolicy", "%s", why) }
 
-// parsePolicy returns what a bucket policy allows anyone. It refuses every other policy, since ignoring a part could allow too much.
-func parsePolicy(text []byte, bucket string) (grants []grant, err error) {
+// decodePolicy returns a policy's statements, with their actions in lower case.
+func decodePolicy(text []byte) ([]statement, error) {
 	var policy struct {
 		Version, ID string
 		Statement   oneOrMore[statement]
@@ -60,16 +67,34 @@ func parsePolicy(text []byte, bucket string) (grants []grant, err error) {
 	if !json.Valid(text) || decodeStrictly(text, &policy) != nil || len(policy.Statement) == 0 {
 		return nil, malformedPolicy("The policy is not JSON with at least one statement.")
 	}
-	seen := map[grant]bool{}
 	for _, s := range policy.Statement {
-		switch {
-		case s.Effect != "Allow" || !isEveryone(s.Principal) || s.NotPrincipal != nil || s.NotAction != nil || s.NotResource != nil:
-			return nil, notImplemented(`policies other than those that allow the principal "*" to read`)
-		case len(s.Action) == 0 || len(s.Resource) == 0:
-			return nil, malformedPolicy("A statement needs an action and a resource.")
-		}
 		for i, action := range s.Action {
 			s.Action[i] = strings.ToLower(action)
+		}
+	}
+	return policy.Statement, nil
+}
+
+// parsePolicy returns what a bucket policy allows anyone. The policy may also deny the ACL private. parsePolicy refuses
+// every other, since ignoring a part could allow too much.
+func parsePolicy(text []byte, bucket string) (grants []grant, err error) {
+	statements, err := decodePolicy(text)
+	if err != nil {
+		return nil, err
+	}
+	seen := map[grant]bool{}
+	for _, s := range statements {
+		knownEffect := s.Effect == "Allow" || s.Effect == "Deny"
+		switch {
+		case !knownEffect || !isEveryone(s.Principal) || s.NotPrincipal != nil || s.NotAction != nil || s.NotResource != nil:
+			return nil, notImplemented(`policies other than those that allow the principal "*" to read, or deny it the ACL private`)
+		case len(s.Action) == 0 || len(s.Resource) == 0:
+			return nil, malformedPolicy("A statement needs an action and a resource.")
+		case s.Effect == "Deny":
+			if err := s.checkDenial(bucket); err != nil {
+				return nil, err
+			}
+			continue
 		}
 		// Only three actions are valid, and only one resource has prefixes, so without repetitions the work is linear.
 		resources := distinct(s.Resource)
@@ -104,8 +129,8 @@ func isEveryone(principal json.RawMessage) bool {
 func (s statement) grants(action, resource, bucket string) ([]grant, error) {
 	name, pattern, onObjects := strings.Cut(resource, "/")
 	switch {
-	case name != "arn:aws:s3:::"+bucket:
-		return nil, malformedPolicy("A resource must be this bucket, or keys in it.")
+	case name != arnPrefix+bucket:
+		return nil, errOtherResource
 	case action == "s3:getbucketlocation": // Every grant includes it.
 		return nil, nil
 	case action != "s3:getobject" && action != "s3:listbucket":

@@ -47,6 +47,10 @@ func TestRealClients(t *testing.T) {
 		run(t, "rclone", "move", ":s3:rclone/first", ":s3:rclone/second")
 		run(t, "rclone", "check", "--download", ".", ":s3:rclone/second")
 		run(t, "rclone", "purge", ":s3:rclone")
+
+		site := c.bucket(t, "site")
+		site.want(204, "PUT", "?policy", publicPolicy("site/public/*"))
+		run(t, "rclone", "copy", "--s3-acl=private", ".", ":s3:site/public") // Release 1.60 sends that ACL by default.
 	})
 	t.Run("restic", func(t *testing.T) {
 		restored := t.TempDir()
