@@ -146,11 +146,27 @@ func consoleFileHistory(b *browser) {
 	b.look("compare")
 	b.submit("Close")
 	b.clickNear("notes.txt", "Restore…")
+	b.look("restore-file")
 	b.submit("Restore")
 	b.seeNo("notes.txt", "lost.txt") // A restored file is no change.
 	b.wantFile(name+":/docs/notes.txt", "milk\neggs\nflour\n")
+	b.wantFile(name+"@4:/docs/notes.txt", "milk\nbutter\nflour\n") // Each restore has saved a version first.
+	b.wantFile(name+"@last:/docs/lost.txt", "")
+	b.see("The replaced files stay in " + name + "@4")
 	b.fill("Compare", "")
 	b.see("Upload…")
+
+	b.open("#files/" + name + "@monday:/docs")
+	b.click("Select notes.txt", "Select lost.txt", "Restore…")
+	b.submit("Restore")
+	b.see("Restored 2 items", "The replaced files stay in "+name+"@5")
+	b.putFile(name+":/docs/lost.txt", "unwanted")
+	b.clickNear("lost.txt", "Restore…")
+	b.click("Discard the replaced files: save no version")
+	b.submit("Restore")
+	b.see("--discard")
+	b.wantFile(name+":/docs/lost.txt", "precious")
+	b.wantFile(name+"@6:/docs/lost.txt", "") // Two items have shared one version, and the last restore has saved none.
 }
 
 // Names are shown as text, and lead to what they name.

@@ -13,6 +13,7 @@ const maxListed = 8
  * @property {Item[]} items
  * @property {(item: Item) => string} label
  * @property {(item: Item, values: Record<string, string>) => Promise<unknown>} each
+ * @property {(values: Record<string, string>) => Promise<unknown>} [before] runs before each try. If it throws, no item is begun.
  */
 
 /**
@@ -32,15 +33,16 @@ export function shortList(lines) {
  * @param {Omit<import('./dialog.js').Question, 'run' | 'body'> & BulkAction<Item>} action
  * @returns {Promise<Item[]>} the items that are done
  */
-export async function askForEach({ items, label, each, ...question }) {
+export async function askForEach({ items, label, each, before, ...question }) {
   const body = h('div', {}, items.length > 1 && shortList(items.map(label)))
   /** @type {Set<Item>} */
   const done = new Set()
 
   const run = async (/** @type {Record<string, string>} */ values) => {
+    await before?.(values)
     const failures = []
     for (const item of items.filter(item => !done.has(item))) {
-      if (!body.isConnected) break
+      if (items.length > 1 && !body.isConnected) break // The dialog of a single item can only be hidden.
       if (items.length > 1) fill(body, h('p', {}, label(item)), bar([(done.size + failures.length) / items.length, '']))
       try {
         await each(item, values)

@@ -1,5 +1,5 @@
 // The dialogs that change files.
-import { request, UserError } from '../../lib/api.js'
+import { call, request, UserError } from '../../lib/api.js'
 import { askForEach } from '../../lib/bulk.js'
 import { ask } from '../../lib/dialog.js'
 import { plural } from '../../lib/format.js'
@@ -95,26 +95,49 @@ export async function deleteEntries({ medium, path }, entries) {
 }
 
 /**
- * Copies entries of a version back to where they were.
+ * Saves a file system as "atoll fs restore" does. The property keeps the version from becoming NAME@last.
+ * @param {string} medium
+ * @param {string} version from which files are about to be restored
+ * @returns {Promise<string>} NAME@NUMBER
+ */
+async function saveBeforeRestore(medium, version) {
+  try {
+    const { versions } = await call('VersionService/CreateVersion',
+      { media: [medium], memo: `before the restore of files from ${version}`, properties: { 'atoll.before-restore': 'true' } })
+    return `${medium}@${versions[0].number}`
+  } catch (error) {
+    if (!(error instanceof UserError)) throw error
+    throw new UserError(`Nothing was restored, because no version could be saved: ${error.message}`,
+      { code: error.code, status: error.status, hint: 'choose "Discard the replaced files" to restore without one' })
+  }
+}
+
+/**
+ * Saves the current state as a version, and copies entries of an older one back to where they were.
  * @param {Place} place
  * @param {string} version
  * @param {Entry[]} entries
  */
 export async function restoreEntries({ medium, path }, version, entries) {
   const source = `${medium}@${version}`
+  let saved = ''
   const restored = await askForEach({
     title: `Restore ${subject(entries)} from ${source}?`,
-    note: 'Files of the same name in the current state are replaced. Other files stay.',
+    note: `The current state of ${medium} is saved as a version first. Files of the same name are then replaced, and other files stay.`,
+    fields: [{ name: 'discard', type: 'checkbox', label: 'Discard the replaced files: save no version' }],
     button: 'Restore',
     danger: true,
     items: entries,
     label,
+    before: async ({ discard }) => {
+      if (!discard && !saved) saved = await saveBeforeRestore(medium, version)
+    },
     each: entry => {
       const file = join(path, entry.path)
       return request('COPY', fileURL(source, file), { headers: { Destination: fileURL(medium, file) } })
     },
   })
   if (restored.length === 0) return
-  toast(`Restored ${subject(restored)} from ${source}.`,
-    restored.length === 1 ? fileCommand(['fs', 'restore'], [source, join(path, restored[0].path)]) : undefined)
+  toast(`Restored ${subject(restored)} from ${source}.${saved && ` The replaced files stay in ${saved}.`}`,
+    restored.length === 1 ? fileCommand(['fs', 'restore', saved ? '' : '--discard'], [source, join(path, restored[0].path)]) : undefined)
 }
