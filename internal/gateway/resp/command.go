@@ -263,7 +263,10 @@ func (s *Server) keep(user, name string, o opened) {
 	if o.DB == nil {
 		return
 	}
-	key := s.key(user, name)
+	key, as := s.key(user, name), alias{user, name}
+	if old := s.dbs[key]; old != nil && old.DB == o.DB && old.Writer && !o.Writer { // A blocked client would still write.
+		s.revoke(as, old)
+	}
 	if old := s.dbs[key]; old != nil {
 		if o.DB == s.empty && old.DB != s.empty && old.DB.Err() == nil { // it was created after the look
 			return
@@ -280,7 +283,7 @@ func (s *Server) keep(user, name string, o opened) {
 		}
 		s.l.release(old)
 	}
-	s.watchAccess(key, &o)
+	s.watchAccess(as, &o)
 	s.dbs[key] = &o
 }
 
@@ -314,7 +317,7 @@ func (s *Server) reap(now time.Time) {
 		}
 	}
 	for key, o := range s.dbs {
-		if o.DB.Err() == nil && (now.Sub(o.used) < idleAfter || s.l.blocked[o.DB] != nil || s.l.tracking.dbs[o.DB] != nil) {
+		if o.DB.Err() == nil && (now.Sub(o.used) < idleAfter || s.observed(o.DB)) {
 			continue
 		}
 		s.drop(key, o)
@@ -335,19 +338,24 @@ func (s *Server) drop(key string, o *opened) {
 	}
 	s.countExpired(key, o)
 	delete(s.dbs, key)
+	s.detachUnpermitted(o.DB)
 	s.l.release(o)
 }
 
 // ReleaseUnused lets go of the databases that no connected client uses, so that they can
-// be deleted or renamed. It does not wait for that.
-func (s *Server) ReleaseUnused() {
+// be deleted or renamed. It does not wait for that. Releasing a database ends its events
+// and invalidations, so one that has them is released only if it is wanted and can then close.
+func (s *Server) ReleaseUnused(wanted atoll.MediumID) {
 	s.l.post(func() {
-		used := map[*opened]bool{}
+		used, busy := map[*opened]bool{}, map[*db.DB]bool{}
 		for _, c := range s.l.conns {
-			used[c.db] = true
+			if c.db != nil {
+				used[c.db], busy[c.db.DB] = true, true
+			}
 		}
 		for key, o := range s.dbs {
-			if o.DB.Err() != nil || !used[o] && s.l.blocked[o.DB] == nil {
+			mustClose := o.Medium == wanted && !busy[o.DB]
+			if o.DB.Err() != nil || mustClose || !used[o] && !s.observed(o.DB) {
 				s.drop(key, o)
 			}
 		}

@@ -51,6 +51,8 @@
 //	Q7  After the reply with a tracked key, and after the key's next change, the client gets an
 //	    invalidation of it or of everything, or loses its connection (invalidate.go).
 //	Q8  A connection that is bound to a name other than db0 reaches no other database's keys (bound.go).
+//	Q9  A user gets replies, keyspace events and invalidations from a database only while the server
+//	    holds it for that user, which ends with Database.Access (access.go).
 //
 // # What it does not do
 //

@@ -35,8 +35,7 @@ func (s *Server) releaseOldest() {
 // needs reports whether a database was used a moment ago, or has state that its close would lose.
 func (s *Server) needs(o *opened, busy []*conn) bool {
 	recent := s.l.now.Sub(o.used) < minIdle || s.l.now.Sub(o.scanned) < scanPause
-	observed := s.l.blocked[o.DB] != nil || s.l.tracking.dbs[o.DB] != nil
-	if recent || observed || s.l.jobs.holds(o.DB) {
+	if recent || s.observed(o.DB) || s.l.jobs.holds(o.DB) {
 		return true
 	}
 	return slices.ContainsFunc(busy, func(c *conn) bool { return c.db == o || c.pins(o.DB) })

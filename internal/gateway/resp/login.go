@@ -87,29 +87,3 @@ func (c *conn) stopWatchingLogin() {
 		c.stopLoginWatch = nil
 	}
 }
-
-// watchAccess forgets an open database when its user loses the access, and disconnects those who
-// use it. Otherwise the next login under that name would find it open, and not be authorized.
-func (s *Server) watchAccess(key string, o *opened) {
-	if o.Access == nil {
-		return
-	}
-	revoke := func() {
-		if s.dbs[key] != o {
-			return
-		}
-		for _, c := range s.l.conns {
-			if c.db == o {
-				c.close()
-			}
-		}
-		s.drop(key, o)
-	}
-	stop, leave := context.AfterFunc(o.Access, func() { s.l.post(revoke) }), o.Leave
-	o.Leave = func() {
-		stop()
-		if leave != nil {
-			leave()
-		}
-	}
-}

@@ -326,7 +326,11 @@ func (l *loop) serve(d *db.DB) {
 		}
 		l.sources[0] = d
 		for as := range on.users {
-			l.s.keyspace(as, events)
+			if l.s.permits(as, d) {
+				l.s.keyspace(as, events)
+			} else {
+				delete(on.users, as)
+			}
 		}
 		l.sources[0] = nil
 		if lost {

@@ -27,6 +27,8 @@ type Database struct {
 	Writer bool   // whether the user may change it
 	Leave  func() // is called when the server does not need it any more; may be nil
 
+	// Medium identifies the database to ReleaseUnused.
+	Medium atoll.MediumID
 	// VersionOf is the medium of which this is a version; 0 for a working state.
 	VersionOf atoll.MediumID
 	// Access, if not nil, ends when the user loses the permissions with which it was opened.

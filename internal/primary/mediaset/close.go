@@ -194,8 +194,8 @@ func (o *Handle) CloseIdle(idle time.Duration) bool {
 }
 
 // OnWanted registers a gateway that keeps media open without a client. release is called
-// when one is to be closed, and must not block.
-func (v *Set) OnWanted(release func()) {
+// with the one that is to be closed, and must not block.
+func (v *Set) OnWanted(release func(atoll.MediumID)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.mu.wanted = append(v.mu.wanted, release)
@@ -208,7 +208,7 @@ func (v *Set) askToLeave(o *Handle) {
 	}
 	if o.movable > 0 && o.slot.reopen != nil {
 		for _, release := range v.mu.wanted {
-			release()
+			release(o.id)
 		}
 	}
 }

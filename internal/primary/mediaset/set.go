@@ -98,8 +98,8 @@ type Set struct {
 		forced     map[atoll.MediumID]bool              // An operator has forced the recovery of these media.
 		unrecorded map[catalog.DefectKey]catalog.Defect // The catalog does not have these defects yet.
 		closed     bool
-		wanted     []func() // OnWanted registers these callbacks.
-		short      []func() // OnMemoryShort registers these.
+		wanted     []func(atoll.MediumID) // OnWanted registers these callbacks.
+		short      []func()               // OnMemoryShort registers these.
 	}
 
 	failures failureLog

@@ -88,7 +88,7 @@ type Events interface {
 
 // Media is the part of mediaset.Set that frontends use. It has no way to open a medium.
 type Media interface {
-	OnWanted(release func())
+	OnWanted(release func(atoll.MediumID))
 	OnMemoryShort(release func())
 	SetMounts(mediaset.MountLister)
 	PeekDatabase(atoll.MediumID) *db.DB

@@ -52,7 +52,9 @@ type Frontend struct {
 	copies    copyGateway
 	redisAddr string
 	transfers transfers
+	permits   permits
 
+	stopReview   func()
 	stopSentinel func() // stopSentinel is nil if the server is no Sentinel.
 }
 
@@ -67,6 +69,7 @@ func (s *Frontend) Addr() string { return s.redisAddr }
 // Close implements frontend.Frontend.
 func (s *Frontend) Close() error {
 	s.Drain()
+	s.stopReview()
 	if s.stopSentinel != nil {
 		s.stopSentinel()
 	}
@@ -106,6 +109,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if t, ok := o.Topology.(*topology); ok {
 		s.stopSentinel = t.start()
 	}
+	s.stopReview = s.startReview()
 	env.Registry.MustRegister(s.gateway.Collector())
 	s.transfers.life, s.transfers.cancel = context.WithCancel(context.Background())
 	env.Route(api.Mount{Path: dbtransfer.Path, Known: http.HandlerFunc(s.serveTransfer)})
@@ -242,6 +246,9 @@ func (s *Frontend) openForRedis(ctx context.Context, user, name string, create b
 	}
 	d := local.Engine.(*db.DB)
 	opened := resp.Database{DB: d, Writer: r.Action == auth.Write && !d.ReadOnly(), Leave: local.Leave, Access: access}
+	if !atoll.IsCopyName(name) { // A copy has no record, and only administrators read it.
+		opened = s.permits.add(opened, r, local.Rec)
+	}
 	if local.Open == nil && route.ActionFor(r.Name) != auth.Write { // This is a version, not a mirror, which is closed when it advances.
 		opened.VersionOf = local.Rec.ID
 	}

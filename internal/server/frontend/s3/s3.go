@@ -96,7 +96,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	}
 	f.serve(ctx, peerListener{env.Listen.Peer(ALPN)}, &http.Server{ConnContext: withOrigin}, f.gateway.ServePeer)
 	env.Registry.MustRegister(f.gateway.Collectors()...)
-	env.Media.OnWanted(f.places.askToRelease)
+	env.Media.OnWanted(func(atoll.MediumID) { f.places.askToRelease() })
 	f.wg.Go(func() { f.places.releaseUntil(ctx) })
 	f.wg.Go(func() { f.expireUntil(ctx) })
 	f.wg.Go(func() { backend{f}.bindOldKeys(ctx) })
