@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -21,8 +22,12 @@ func releases(t *testing.T) []string {
 	return strings.Fields(string(text))
 }
 
-// firstOfLevel6 is the index of 0.3.0 among the releases. It is the first with buckets and rules for copies.
-const firstOfLevel6 = 2
+// lastRelease returns the commit of the newest release.
+func lastRelease(t *testing.T) string {
+	t.Helper()
+	all := releases(t)
+	return all[len(all)-1]
+}
 
 // releasedProgram returns the binary of the first release.
 func releasedProgram(t *testing.T) string { return programOf(t, releases(t)[0]) }
@@ -38,6 +43,35 @@ func programOf(t *testing.T, commit string) string {
 		t.Fatalf("build the released program: %s", r.err)
 	}
 	return strings.TrimSpace(r.out)
+}
+
+// levelOf returns the format level of a release.
+func levelOf(t *testing.T, commit string) int {
+	t.Helper()
+	level, known := map[string]int{"97e7f2b": 2, "7e68920": 5, "ae67ab3": 6, "83c495c": 7}[commit[:7]]
+	if !known {
+		t.Fatalf("levelOf needs the format level of release %s", commit[:7])
+	}
+	return level
+}
+
+// Each release has its own test of the rolling upgrade and of its stored data. The tests of the last
+// release name no commit, so a new release needs two new tests for the one before it.
+func TestEveryReleaseIsTested(t *testing.T) {
+	all := releases(t)
+	for file, helper := range map[string]string{"upgrade_test.go": "testRollingUpgrade", "release_test.go": "testReleasedData"} {
+		source, err := os.ReadFile(file)
+		must(t, err)
+		for i, commit := range all {
+			argument := strconv.Quote(commit[:7])
+			if i == len(all)-1 {
+				argument = "lastRelease(t)"
+			}
+			if call := fmt.Sprintf("%s(t, %s)", helper, argument); !strings.Contains(string(source), "\n\t"+call+"\n") {
+				t.Errorf("%s needs a test that calls %s", file, call)
+			}
+		}
+	}
 }
 
 // stored writes to a server's media and remembers what each must hold.
@@ -181,29 +215,39 @@ func (s *stored) verify(when string) {
 	s.atoll("db", "check", "db0")
 }
 
-// A data directory that the released program left by SIGKILL opens whole, with
+// A data directory that the last release left by SIGKILL opens whole, with
 // every kind of medium, versions, clones, erasure coding, the trash, users, buckets and access keys.
-// The release opens it again before the upgrade is finalized. Afterwards it refuses and does no harm.
+// The release opens it again before the upgrade is finalized. If that raises the format level,
+// the release refuses afterwards and does no harm. The tests that follow do the same for the earlier releases.
 func TestReleasedData(t *testing.T) {
-	t.Parallel()
-	need(t, "redis-cli", "git")
-	testReleasedData(t, programOf(t, releases(t)[0]), false)
-}
-
-// The same holds for the later releases, which "make test" does not build.
-func TestReleasedDataLater(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
-	need(t, "redis-cli", "git")
-	for i, commit := range releases(t)[1:] {
-		t.Run(commit[:7], func(t *testing.T) {
-			t.Parallel()
-			testReleasedData(t, programOf(t, commit), i+1 >= firstOfLevel6)
-		})
-	}
+	testReleasedData(t, lastRelease(t))
 }
 
-func testReleasedData(t *testing.T, released string, hasBuckets bool) {
+func TestReleasedDataFrom010(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	testReleasedData(t, "97e7f2b")
+}
+
+func TestReleasedDataFrom020(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	testReleasedData(t, "7e68920")
+}
+
+func TestReleasedDataFrom030(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	testReleasedData(t, "ae67ab3")
+}
+
+func testReleasedData(t *testing.T, commit string) {
+	need(t, "redis-cli", "git")
+	released := programOf(t, commit)
+	level := levelOf(t, commit)
+	hasBuckets := level >= catalog.LevelS3
 	port := strconv.Itoa(freePorts(t, 1))
 	s := &stored{
 		server: newServer(t, "--redis", "127.0.0.1:"+port, "--disk-limit", "1G"), redisPort: port,
@@ -250,7 +294,7 @@ func testReleasedData(t *testing.T, released string, hasBuckets bool) {
 	s.program = atollPath
 	s.start()
 
-	s.finalize()
+	s.finalizeFrom(level)
 	if got := s.redis("HSETEX timed EXAT 9999999999 FIELDS 1 f v"); got != "1" {
 		t.Fatalf("HSETEX: %s", got)
 	}
@@ -261,7 +305,13 @@ func testReleasedData(t *testing.T, released string, hasBuckets bool) {
 	s.program = released // The released commands run against the current server.
 	s.change(5)
 	s.kill()
-	s.refusesFormatLevel()
+	if level < catalog.Level {
+		s.refusesFormatLevel()
+	} else {
+		s.start()
+		s.verify("after going back from a finalized upgrade")
+		s.kill()
+	}
 	s.program = atollPath
 	s.start()
 	s.verify("after the released program's attempt")

@@ -19,6 +19,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/atollstore/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -340,6 +341,22 @@ func (s *server) finalize() {
 	}
 }
 
+// finalizeFrom finalizes the upgrade from a release of the given format level. If this program has
+// the same level, nothing may be due, and the command must succeed without raising it.
+func (s *server) finalizeFrom(level int) {
+	s.t.Helper()
+	if level < catalog.Level {
+		s.finalize()
+		return
+	}
+	if status := s.try("status", "-o", "json").out; status == "" || strings.Contains(status, "finalize-due") {
+		s.t.Errorf("status after an upgrade within format level %d: %s", level, status)
+	}
+	if out := s.atoll("cluster", "finalize"); strings.Contains(out, "format level raised") {
+		s.t.Errorf("finalize within format level %d: %s", level, out)
+	}
+}
+
 // restart gives one server another program, and waits for the cluster's health.
 func (u *upgrade) restart(server int, program string) {
 	u.t.Helper()
@@ -366,10 +383,9 @@ func (u *upgrade) checkMedia() {
 	u.all[2].atoll("db", "check", upgradeDatabase)
 }
 
-// goBackAndForth takes an upgraded cluster back to the released program, and upgrades it again.
-func (u *upgrade) goBackAndForth(released string) {
-	u.restart(0, released)
-	u.underLoad(u.all[0].stop) // The server's record must not speak of the release that it has left.
+// finalizeAwaitsFirst checks that the upgrade cannot be finalized while the first server, which last ran an older format level, is stopped.
+func (u *upgrade) finalizeAwaitsFirst() {
+	u.t.Helper()
 	eventually(u.t, "finalize names the stopped server", func() bool {
 		r := u.all[1].try("cluster", "finalize")
 		if r.code == 0 {
@@ -377,6 +393,15 @@ func (u *upgrade) goBackAndForth(released string) {
 		}
 		return regexp.MustCompile(`host1\s+\([^)]*not\s+running\)`).MatchString(r.err)
 	})
+}
+
+// goBackAndForth takes an upgraded cluster back to the released program, which has the given format level, and upgrades it again.
+func (u *upgrade) goBackAndForth(released string, level int) {
+	u.restart(0, released)
+	u.underLoad(u.all[0].stop) // The server's record must not speak of the release that it has left.
+	if level < catalog.Level {
+		u.finalizeAwaitsFirst()
+	}
 	u.underLoad(u.all[0].start)
 	u.healthy(u.all[0], upgradeServers)
 	u.restart(1, released)
@@ -386,7 +411,7 @@ func (u *upgrade) goBackAndForth(released string) {
 	u.underLoad(u.all[0].stop)
 	u.all[0].program = atollPath
 	u.underLoad(u.all[0].start)
-	if released == releasedProgram(u.t) { // A primary of 0.1.0 does not clear the medium-incomplete that a newer one has left.
+	if level == catalog.LevelEngineFormats { // A primary of 0.1.0 does not clear the medium-incomplete that a newer one has left.
 		u.awaitUp(u.all[1], upgradeServers)
 		u.progress()
 		u.serveFrom(0)
@@ -397,25 +422,40 @@ func (u *upgrade) goBackAndForth(released string) {
 	u.progress()
 }
 
-// A cluster of the released program is upgraded one server at a time and finalized, while clients
+// A cluster of the last release is upgraded one server at a time and finalized, while clients
 // at every server write to a volume, a file system and a database. It also goes
 // back and is upgraded again before that. In each mixed state of the first upgrade both releases
 // are the primary once, and each server is the primary when it stops. No acknowledged write is
 // lost, users keep their permissions, and the HTTP routes answer as before.
+// The tests that follow do the same for the earlier releases.
 func TestRollingUpgrade(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
-	need(t, "git")
-	for i, commit := range releases(t) {
-		t.Run(commit[:7], func(t *testing.T) {
-			t.Parallel()
-			tiertest.OwnCluster(t)
-			testRollingUpgrade(t, programOf(t, commit), i >= firstOfLevel6)
-		})
-	}
+	testRollingUpgrade(t, lastRelease(t))
 }
 
-func testRollingUpgrade(t *testing.T, released string, hasRules bool) {
+func TestRollingUpgradeFrom010(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	testRollingUpgrade(t, "97e7f2b")
+}
+
+func TestRollingUpgradeFrom020(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	testRollingUpgrade(t, "7e68920")
+}
+
+func TestRollingUpgradeFrom030(t *testing.T) {
+	tiertest.Extended(t)
+	t.Parallel()
+	testRollingUpgrade(t, "ae67ab3")
+}
+
+func testRollingUpgrade(t *testing.T, commit string) {
+	need(t, "git")
+	released := programOf(t, commit)
+	level := levelOf(t, commit)
 	u := newUpgrade(t, released)
 	ctx, stop := context.WithCancel(t.Context())
 	var load sync.WaitGroup
@@ -433,6 +473,7 @@ func testRollingUpgrade(t *testing.T, released string, hasRules bool) {
 	u.serveFrom(0)
 	before, store := routes(t, u.all[0]), tempDir(t)
 	tooNew := func() result { return u.addRule(store) }
+	hasRules := level >= catalog.LevelRules
 	if hasRules {
 		tooNew = func() result { return u.all[0].try("cluster", "finalize") }
 	}
@@ -441,14 +482,18 @@ func testRollingUpgrade(t *testing.T, released string, hasRules bool) {
 		u.serveFrom(i)
 		if i+1 < upgradeServers {
 			u.serveFrom(i + 1)
-			u.advises(tooNew(), fmt.Sprintf("upgrade host%d (", i+2))
+			if level < catalog.Level {
+				u.advises(tooNew(), fmt.Sprintf("upgrade host%d (", i+2))
+			} else {
+				u.all[0].finalizeFrom(level)
+			}
 		}
 	}
 	if !hasRules {
 		u.advises(tooNew(), "all servers are upgraded")
 	}
-	u.goBackAndForth(released)
-	u.underLoad(u.all[0].finalize)
+	u.goBackAndForth(released, level)
+	u.underLoad(func() { u.all[0].finalizeFrom(level) })
 	if r := u.addRule(store); r.code != 0 {
 		t.Fatalf("a rule after the upgrade: %s", r.err)
 	}
@@ -464,6 +509,11 @@ func testRollingUpgrade(t *testing.T, released string, hasRules bool) {
 	load.Wait()
 	u.verify()
 	u.checkMedia()
+	if level == catalog.Level {
+		u.restart(2, released)
+		u.verify()
+		return
+	}
 	u.all[2].stop()
 	u.all[2].program = released
 	u.all[2].refusesFormatLevel()

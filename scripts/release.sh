@@ -14,11 +14,12 @@ if [ ! -x "$cache/atoll" ]; then
     echo "commit $commit is not in this checkout's history; get it with: git fetch --unshallow" >&2
     exit 3
   fi
-  src=$cache/src # With a fixed path, Go's cache keeps the work of an interrupted build.
+  src=$cache/src
   mkdir -p "$src"
   trap 'rm -rf "$src"' EXIT
   git archive "$commit" | tar -x -C "$src"
-  (cd "$src" && GOGC=400 CGO_ENABLED=0 ${GO:-go} build -buildvcs=false -gcflags=./...=-dwarf=false -ldflags=-w -o atoll ./cmd/atoll) >&2
+  # With the flags of the other builds, Go compiles only the packages that differ from this tree's.
+  (cd "$src" && GOGC=400 CGO_ENABLED=0 ${GO:-go} build -trimpath -buildvcs=false -ldflags=-w -o atoll ./cmd/atoll) >&2
   mv "$src/atoll" "$cache/atoll"
 fi
 echo "$cache/atoll"

@@ -48,7 +48,7 @@ const (
 	LevelFollowClients = 6 // Process: its media follow their clients.
 	LevelMaintenance   = 6 // Process: as the leader, it postpones repair during maintenance.
 
-	// The next release has level 7.
+	// Release 0.4.0 has level 7.
 
 	LevelAbandonedRanges = 7 // A head can have ranges of abandoned segments.
 	LevelACLs            = 7 // A bucket can have an ACL and a public access block.
