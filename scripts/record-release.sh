@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Records the public interfaces of the last release (or of the commit given) below
-# cmd/atoll/testdata/released, for TestReleasedInterfaces and TestReleasedGoAPI.
+# cmd/atoll/testdata/released, for TestReleasedInterfaces and TestReleasedGoAPI, and its
+# stored data in e2e/testdata/released, for TestReleasedFiles. An archive that exists is kept.
 # Run it after changing scripts/released-commit or what those tests describe.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 commit=${1:-$(tail -n 1 scripts/released-commit)}
 GO=${GO:-go}
+export GOFLAGS="${GOFLAGS:-} -trimpath"
 out=$PWD/cmd/atoll/testdata/released/${commit:0:7}
 src=$(mktemp -d)
 trap 'rm -rf "$src"' EXIT
@@ -28,3 +30,8 @@ if ! grep -q '^func commandTree' "$src"/cmd/atoll/*.go; then
 fi
 (cd "$src" && $GO test -vet=off -count=1 -run TestReleasedInterfaces ./cmd/atoll -record "$out")
 $GO test -vet=off -count=1 -run TestReleasedGoAPI ./cmd/atoll -record "$out" -record-from "$src"
+
+if [ ! -e "e2e/testdata/released/${commit:0:7}.tar.zst" ]; then
+  # The catalog keeps the paths of the disks, so they must not name anybody's home directory.
+  TMPDIR=/tmp $GO test -vet=off -count=1 -timeout 30m -run "^TestReleasedFiles\$/^${commit:0:7}\$" ./e2e -record
+fi
