@@ -17,7 +17,37 @@ import (
 func TestRealClients(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
-	c, tree := startCluster(t), t.TempDir()
+	c := startCluster(t)
+	run := c.clientRunner(t)
+	t.Run("restic", func(t *testing.T) {
+		restored := t.TempDir()
+		run(t, "restic", "init")
+		run(t, "restic", "backup", ".")
+		run(t, "restic", "restore", "latest", "--verify", "--target", restored)
+		run(t, "diff", "-r", ".", restored)
+	})
+	t.Run("remote", c.asRemote)
+}
+
+// rclone copies, moves and compares a tree, and uploads under a public prefix.
+func TestRclone(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	c := startCluster(t)
+	run := c.clientRunner(t)
+	run(t, "rclone", "sync", ".", ":s3:rclone/first")
+	run(t, "rclone", "move", ":s3:rclone/first", ":s3:rclone/second")
+	run(t, "rclone", "check", "--download", ".", ":s3:rclone/second")
+	run(t, "rclone", "purge", ":s3:rclone")
+
+	site := c.bucket(t, "site")
+	site.want(204, "PUT", "?policy", publicPolicy("site/public/*"))
+	run(t, "rclone", "copy", "--s3-acl=private", ".", ":s3:site/public") // Release 1.60 sends that ACL by default.
+}
+
+// clientRunner writes a tree of files, and returns a function that runs a client there as alice.
+func (c *cluster) clientRunner(t *testing.T) func(t *testing.T, program string, args ...string) {
+	tree := t.TempDir()
 	random := rand.NewChaCha8([32]byte{})
 	for name, size := range map[string]int{"empty": 0, "a b/ü+%.txt": 100, "a.b/c": 70_000, "large": 11 << 20} {
 		content := make([]byte, size)
@@ -26,7 +56,7 @@ func TestRealClients(t *testing.T) {
 		noError(t, os.WriteFile(filepath.Join(tree, name), content, 0o644))
 	}
 	endpoint := "http://" + c.alice.addr
-	run := func(t *testing.T, program string, args ...string) {
+	return func(t *testing.T, program string, args ...string) {
 		t.Helper()
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skipf("%s is not installed", program)
@@ -42,24 +72,6 @@ func TestRealClients(t *testing.T) {
 			t.Fatalf("%s %q: %v\n%s", program, args, err, out)
 		}
 	}
-	t.Run("rclone", func(t *testing.T) {
-		run(t, "rclone", "sync", ".", ":s3:rclone/first")
-		run(t, "rclone", "move", ":s3:rclone/first", ":s3:rclone/second")
-		run(t, "rclone", "check", "--download", ".", ":s3:rclone/second")
-		run(t, "rclone", "purge", ":s3:rclone")
-
-		site := c.bucket(t, "site")
-		site.want(204, "PUT", "?policy", publicPolicy("site/public/*"))
-		run(t, "rclone", "copy", "--s3-acl=private", ".", ":s3:site/public") // Release 1.60 sends that ACL by default.
-	})
-	t.Run("restic", func(t *testing.T) {
-		restored := t.TempDir()
-		run(t, "restic", "init")
-		run(t, "restic", "backup", ".")
-		run(t, "restic", "restore", "latest", "--verify", "--target", restored)
-		run(t, "diff", "-r", ".", restored)
-	})
-	t.Run("remote", c.asRemote)
 }
 
 // asRemote has another cluster keep a copy in a bucket, and restore it.
