@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs a tool for "go test -toolexec". It links the tests of packages that call virtualtest.Run with
-# a runtime on which they run in virtual time. If that cannot be had, they run in real time.
+# a runtime on which they run in virtual time. If that cannot be had, they run in real time,
+# except in CI, where the link fails.
 set -uo pipefail
 [[ $1 == */link && ${TOOLEXEC_IMPORTPATH:-} == *.test ]] || exec "$@"
 
@@ -23,5 +24,6 @@ link_patched() {
 }
 
 link_patched "$@" && exit
-echo "$0: the patched runtime does not fit this toolchain; the tests run in real time" >&2
+echo "$0: the patched runtime does not fit this toolchain, so tests cannot run in virtual time" >&2
+[ -z "${CI:-}" ] || exit 1
 exec "$@"

@@ -75,7 +75,7 @@ func TestFindsKnownBugs(t *testing.T) {
 				for seed := uint64(1); seed <= maxSeeds && !found && yield(seed); seed++ {
 				}
 			}
-			program{fixed.path, bug.name}.runAll(seeds, func(o outcome) {
+			program{path: fixed.path, bug: bug.name}.runAll(seeds, func(o outcome) {
 				if o.finding != "" && fixed.run(o.seed).finding == "" {
 					found = true
 					t.Logf("seed %d: %s", o.seed, o.finding)

@@ -38,6 +38,10 @@ func (w *world) run() {
 	for range 1 + w.rng.IntN(2) {
 		w.episode(pick(w, laterEpisodes...))
 	}
+	w.finish()
+}
+
+func (w *world) finish() {
 	w.checkSpaceReturns()
 	concurrently(w.machines, func(m *machine) {
 		m.down++

@@ -45,9 +45,9 @@ func (w *world) failover() {
 		return
 	}
 	time.Sleep(3 * time.Second) // Primaries need 2 s to seal the segments of nodes that have crashed before.
-	failure, needed := pick(w, outages...), int32(2)
+	failure, needed := pick(w, w.plan.outages...), int32(2)
 	if w.oneIn(2) { // Of two hosts that both run, nobody can tell which is at fault.
-		failure, needed = pick(w, grayFailures...), 3
+		failure, needed = pick(w, w.plan.grayFailures...), 3
 	}
 	redundant := filter(w.media, func(m *medium) bool {
 		v := m.describe()

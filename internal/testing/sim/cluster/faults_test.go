@@ -12,9 +12,10 @@ type fault struct {
 }
 
 var (
-	killFault    = fault{"kill", func(m *machine, length time.Duration) { m.keepDown(m.kill, length) }}
-	powerFault   = fault{"power cut", powerCut}
-	restartFault = fault{"restart", func(m *machine, length time.Duration) { m.keepDown(m.terminate, length) }}
+	killFault     = fault{"kill", func(m *machine, length time.Duration) { m.keepDown(m.kill, length) }}
+	powerFault    = fault{"power cut", powerCut}
+	blackoutFault = fault{"blackout", everywhere(powerCut)}
+	restartFault  = fault{"restart", func(m *machine, length time.Duration) { m.keepDown(m.terminate, length) }}
 )
 
 // outages take one whole machine away.
@@ -22,7 +23,7 @@ var outages = []fault{killFault, powerFault, {"isolation", isolate}}
 
 var faults = append([]fault{
 	restartFault,
-	{"blackout", everywhere(powerCut)},
+	blackoutFault,
 	{"broken link", func(m *machine, length time.Duration) {
 		other := pick(m.w, m.w.machines...)
 		m.w.logf("the link from %v to %v breaks", m, other)

@@ -52,10 +52,14 @@ func writeOverlay(dir, root string, patches []patch) (flag string, err error) {
 const projectRoot = "../../../.."
 
 // build links this package's tests with the patched runtime, and with bugs patched into the product. It
-// skips the test if the toolchain does not allow that, as one in the module cache does not.
+// skips the test if the toolchain does not allow that, as one in the module cache does not. In CI it fails.
 func build(t *testing.T, bugs ...patch) (program string) {
 	skip := func(err error) {
-		tiertest.NotApplicable(t, fmt.Sprintf("the simulation's overlay does not fit this %s: %v", runtime.Version(), err))
+		reason := fmt.Sprintf("the simulation's overlay does not fit this %s: %v", runtime.Version(), err)
+		if os.Getenv("CI") != "" {
+			t.Fatal(reason)
+		}
+		tiertest.NotApplicable(t, reason)
 	}
 	patchedRuntime, err := overlay.Runtime(append(convert(runtimePatches), overlay.IdleMutexes))
 	if err != nil {

@@ -20,6 +20,8 @@ type plan struct {
 	actions      []action
 	faults       []fault
 	longestFault time.Duration
+	// A failover begins with one of these.
+	outages, grayFailures []fault
 	// recovery is how long a cluster without faults may need to become healthy, or to free space.
 	recovery time.Duration
 	scrubs   bool // A scrub is due within that time.
@@ -37,6 +39,7 @@ const keyFile = workDir + "/cluster.key"
 func (w *world) drawPlan() {
 	w.plan = plan{
 		kinds: subset(w, kinds), actions: subset(w, actions), faults: subset(w, subset(w, faults)), longestFault: time.Minute,
+		outages: outages, grayFailures: grayFailures,
 		etcdDelay: w.between(time.Millisecond/2, 10*time.Millisecond), checkpointBytes: pick[int64](w, 256<<10, 2<<20, 1<<30),
 		manifestAfter: []int{4, 8, 32}[w.seed%3], chainBlocks: []int{64, 2, 8, 2}[w.seed%4], flapping: w.seed%4 >= 2,
 		minReplicaRead: []int{locate.MinBytes, 1, 1, 8 << 10}[w.seed%4],
@@ -75,11 +78,14 @@ func (w *world) startCluster() {
 	w.etcd = w.newEtcd()
 	settings, models := w.drawSettings(), subset(w, []diskModel{ssd, hdd})
 	servers := pick(w, 1, 2, 2, 3, 3, 3, 3, 4, 4, 5, 6)
+	if w.scripted {
+		servers = scriptedServers
+	}
 	for i := range servers {
 		name := fmt.Sprint("h", i+1)
 		m := &machine{w: w, name: name, roles: "controller,node,gateway", net: w.net.Node(name), data: workDir + "/" + name, flags: slices.Clone(settings)}
 		w.must("create the data directory", os.Mkdir(m.data, 0o700))
-		if i > 1 && w.oneIn(4) {
+		if i > 1 && w.oneIn(4) && !w.scripted {
 			m.roles = pick(w, "controller", "gateway", "node")
 		}
 		w.logf("server %s: %s", name, m.roles)
@@ -116,6 +122,9 @@ func (w *world) hosts() int {
 
 // drawRedundancy returns one for which the cluster has enough failure domains.
 func (w *world) drawRedundancy() string {
+	if w.scripted {
+		return fmt.Sprint("replicas=", scriptedServers)
+	}
 	domains := w.hosts()
 	if domains == 1 {
 		domains = len(w.disks())
@@ -129,6 +138,10 @@ func (w *world) createMedium() (*medium, error) {
 	if k == volatile && w.lastID%2 == 0 {
 		k = guest
 	}
+	return w.createMediumOf(k)
+}
+
+func (w *world) createMediumOf(k *kind) (*medium, error) {
 	name, redundancy := fmt.Sprint(k.name, w.nextID()), w.drawRedundancy()
 	var err error
 	switch k {

@@ -39,7 +39,10 @@ var (
 const silenceLimit = 3 * time.Minute
 
 // program is the built simulation, and the known bug that it switches on, if any.
-type program struct{ path, bug string }
+type program struct {
+	path, bug string
+	scripted  bool
+}
 
 // run runs a seed in a process of its own.
 func (p program) run(seed uint64) outcome {
@@ -66,6 +69,9 @@ func (p program) trace(seed uint64) ([]byte, error) {
 	cmd.Env = []string{
 		"ATOLL_SIM_PROCESS=1", fmt.Sprint("ATOLL_SEED=", seed), "ATOLL_RUNTIME_DIR=" + workDir + "/run", "TZ=UTC", "GOMAXPROCS=1", "GOGC=off",
 		"GODEBUG=gcstoptheworld=2,asyncpreemptoff=1,tlsmlkem=0,updatemaxprocs=0,memprofilerate=0", "ATOLL_SIM_BUG=" + p.bug,
+	}
+	if p.scripted {
+		cmd.Env = append(cmd.Env, scriptVariable+"=1")
 	}
 	out := &watchedOutput{silence: time.AfterFunc(silenceLimit, cancel)}
 	defer out.silence.Stop()

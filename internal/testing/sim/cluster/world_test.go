@@ -32,6 +32,8 @@ type world struct {
 	rng   *rand.Rand
 	plan  plan
 	began time.Time
+	// scripted selects the history of script_test.go. The seed then draws only its details.
+	scripted bool
 
 	net      *hosttest.Net
 	cuts     map[[2]string]int // Overlapping faults cut a link several times.
@@ -76,7 +78,12 @@ func TestOneSeed(t *testing.T) {
 			net: hosttest.NewNet(seed), cuts: map[[2]string]int{}, live: map[string]*process{}, unconfirmed: map[fileWrite]int{},
 		}
 		go w.collectGarbage()
-		w.run()
+		w.scripted = os.Getenv(scriptVariable) != ""
+		if w.scripted {
+			w.runScript()
+		} else {
+			w.run()
+		}
 		w.logf("%s%v", passedMark, time.Since(w.began))
 		os.Exit(0) // Some of Pebble's goroutines never end, so the bubble cannot.
 	})

@@ -21,7 +21,7 @@ const idleReasons = "var isIdleInSynctest = [len(waitReasonStrings)]bool{"
 // no line and add no symbol, packages that were compiled for the stock runtime link with it. The linker checks that.
 // Go refuses to patch a toolchain in the module cache.
 func Runtime(patches []Patch, flags ...string) (archive string, err error) {
-	env, err := Go("env", "GOROOT", "GOCACHE", "GOVERSION")
+	env, err := Go("env", "GOROOT", "GOCACHE", "GOFLAGS", "GOVERSION")
 	if err != nil {
 		return "", err
 	}
@@ -37,8 +37,11 @@ func Runtime(patches []Patch, flags ...string) (archive string, err error) {
 	if err != nil {
 		return "", err
 	}
-	stockNames := "-gcflags=runtime='-trimpath=" + dir + "=>$GOROOT/src/runtime'"
-	args := append([]string{"list", overlay, stockNames, "-export", "-f={{.Export}}"}, flags...)
+	args := append([]string{"list", overlay, "-export", "-f={{.Export}}"}, flags...)
+	// The patched files must have the stock files' names. With -trimpath, the go command sees to that.
+	if !slices.Contains(strings.Fields(values[2]), "-trimpath") {
+		args = append(args, "-gcflags=runtime='-trimpath="+dir+"=>$GOROOT/src/runtime'")
+	}
 	return Go(append(args, "runtime")...)
 }
 
