@@ -1,14 +1,17 @@
-# Everything a developer needs. "make demo" and "make test" work on a fresh
-# Debian machine with Go.
+# Everything a developer needs; "make help" lists it. "make demo" and "make test"
+# work on a fresh Debian machine with Go.
 
 GO      ?= go
 VERSION ?= $(shell bash scripts/version.sh)
 COMMIT  ?= $(shell [ -e .git ] && git rev-parse HEAD 2>/dev/null)
 LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 PREFIX  ?= /usr/local
-export CGO_ENABLED ?= 0
 
-.PHONY: build clients demo test test-short test-rules test-extended test-long first-release releases compile compile-race race fuzz docs chaos chaos-devices chaos-mirror suites suites-redis suites-s3 suites-k8s lint bench bench-files generate packages man clean
+# All targets compile with the flags of scripts/goflags.sh, and so share their work.
+export CGO_ENABLED ?= 0
+export GOFLAGS := $(shell GO=$(GO) && . scripts/goflags.sh 2>/dev/null && echo "$$GOFLAGS")
+
+.PHONY: build clients demo test test-short test-rules test-extended test-long first-release releases compile compile-race race help test-all test-ci test-times next-shard nightly vulncheck packages fuzz docs chaos chaos-devices chaos-mirror suites suites-redis suites-s3 suites-k8s lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
@@ -42,31 +45,54 @@ test-dist:        ## install this machine's part of "dist" on clean Debian hosts
 demo: build       ## the main job end to end on real data; needs no root
 	bin/atoll demo --script tour --rm
 
-packages:         ## Debian packages that the tests use (needs root)
+help:             ## this list
+	@sed -n 's/^\([a-z0-9-]*\):.*## /\1 /p' Makefile | while read -r target text; do \
+	  echo "$$text" | fold -s -w 64 | { while read -r line; do printf '%-15s %s\n' "$$target" "$$line"; target=; done; }; done
+
+packages:         ## all programs that tests use, such as Ceph, QEMU, a kernel and a browser (needs root)
 	@bash scripts/packages.sh
 
-test:             ## the short and standard tests
-	@$(MAKE) --no-print-directory -j 2 packages first-release
-	@GO=$(GO) bash scripts/test.sh
+test:             ## the main job with real clients, and the cheap tests; 5 minutes once compiled
+	@bash scripts/clients.sh
+	@GO=$(GO) bash scripts/test.sh quick
 
-test-short:       ## the quick tests; installs nothing
+test-short:       ## the short tests; installs nothing
 	@GO=$(GO) bash scripts/test.sh short
 
-test-rules:       ## the repository's own rules: layers, released interfaces, and the manual's names and references
+test-rules:       ## the repository's own rules: layers, shards, released interfaces, and the manual's names and references
 	@GO=$(GO) bash scripts/test.sh standard ./internal/testing/lint ./cmd/atoll
 
-test-extended:    ## what CI runs after "test": clusters, upgrades, power cuts and a short chaos (needs root)
-	@ATOLL_TIER=extended $(MAKE) --no-print-directory -j 2 packages releases
+test-ci: packages releases ## what CI runs after "test": an upgrade, a power cut, a shard, and slow tests of what has changed (needs root)
+	@GO=$(GO) bash scripts/test.sh ci
+
+test-extended: packages releases ## all that "test" leaves out, without the race detector (needs root)
 	@GO=$(GO) bash scripts/test.sh extended
 
-test-long:        ## every test at its full size
+test-all: packages releases ## every test of every shard, and those of "test" (needs root)
+	@GO=$(GO) bash scripts/test.sh all
+
+test-long: releases ## every test at its full size
 	@ATOLL_LONG=1 bash scripts/packages.sh
 	@GO=$(GO) bash scripts/test.sh long
 
-compile:          # what the tests need, while packages are installed; "build" shares nothing with them
+test-times: packages releases ## run the tests that .ci/tests.tsv lacks, or the suite in SUITE, and record their times there
+	@GO=$(GO) bash scripts/test.sh -record $(or $(SUITE),new)
+
+next-shard:       ## advance .ci/shard; commit that with the first change after each landing
+	@shard=$$(cat .ci/shard) && echo $$((shard % 3 + 1)) | tee .ci/shard
+
+nightly:          ## "test-all" on the disk, then "simulate", "simulate-bugs", "fuzz" and "vulncheck" (needs root)
+	@failed=; for target in test-all simulate simulate-bugs fuzz vulncheck; do \
+	  CI=true TEST_DISK=1 $(MAKE) --no-print-directory $$target || failed="$$failed $$target"; done; \
+	[ -z "$$failed" ] || { echo "nightly: failed:$$failed" >&2; exit 1; }
+
+vulncheck:        ## govulncheck, if its database answers; GOVULNDB names another one
+	@GO=$(GO) bash scripts/vulncheck.sh
+
+compile:          # all packages, without their tests
 	GOGC=400 $(GO) build ./...
 
-first-release: compile
+first-release:    # the program of the first release, in the user's cache
 	@GO=$(GO) bash scripts/release.sh $$(head -n 1 scripts/released-commit) >/dev/null || [ $$? = 3 ]
 
 releases:         # the programs of all releases, in the user's cache
@@ -75,7 +101,7 @@ releases:         # the programs of all releases, in the user's cache
 compile-race:     # what "race" links
 	@GOGC=400 CGO_ENABLED=1 $(GO) list -race -test -export $(or $(RACE),. ./cbd ./cmd/... ./internal/... ./mimei) >/dev/null
 
-race: compile-race ## the quick tests under the race detector, of all packages or those in RACE (needs a C compiler)
+race:             ## the short tests under the race detector, of all packages or those in RACE (needs a C compiler)
 	@GO=$(GO) bash scripts/test.sh race $(RACE)
 
 fuzz:             ## every fuzz target (or those matching FUZZ) for FUZZ_TIME, default 20s
@@ -142,5 +168,5 @@ generate:         ## the API's code (needs protobuf-compiler and libprotobuf-dev
 man: build        ## the man pages, into bin/man
 	bin/atoll man bin/man
 
-clean:
+clean:            ## remove what was built
 	rm -rf bin atoll-demo

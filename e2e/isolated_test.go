@@ -4,6 +4,7 @@ import (
 	"flag"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -31,7 +32,8 @@ func isolatedWith(t *testing.T, cloneFlags uintptr) bool {
 		must(t, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
 		must(t, unix.Mount("proc", "/proc", "proc", 0, ""))
 		for _, m := range slices.Backward(mountsHere(t)) { // These copies would keep other tests' devices busy.
-			if strings.HasPrefix(m.dir, os.TempDir()+"/") || m.kind == "fuse.atoll" {
+			// A run has one temporary directory on the disk and one on tmpfs, with the same name.
+			if strings.Contains(m.dir, "/"+filepath.Base(os.TempDir())+"/") || m.kind == "fuse.atoll" {
 				_ = unix.Unmount(m.dir, unix.MNT_DETACH)
 			}
 		}

@@ -30,7 +30,7 @@ from_npm() {
 [ $# -gt 0 ] || command -v garage >/dev/null || from_conda garage 2 || want+=(radosgw)
 # Garage has neither versioning nor Object Lock.
 [ $# -gt 0 ] || command -v minio >/dev/null || from_conda minio 2025 minio-server || want+=(radosgw)
-if [ -n "${ATOLL_LONG:-}" ] || [ "${ATOLL_TIER:-}" = extended ]; then
+if [ $# -eq 0 ]; then
   want+=(rclone restic haproxy openssl)
   command -v etcd >/dev/null || from_conda etcd 3 || want+=(etcd-server etcd-client)
   command -v helm >/dev/null || from_conda helm 4 kubernetes-helm || echo "cannot install Helm; the test of the chart will say so" >&2

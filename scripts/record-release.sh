@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 commit=${1:-$(tail -n 1 scripts/released-commit)}
 GO=${GO:-go}
-export GOFLAGS="${GOFLAGS:-} -trimpath"
+source scripts/goflags.sh
 out=$PWD/cmd/atoll/testdata/released/${commit:0:7}
 src=$(mktemp -d)
 trap 'rm -rf "$src"' EXIT

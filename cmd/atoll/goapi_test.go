@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"flag"
-	"fmt"
 	"go/importer"
 	"go/token"
 	"go/types"
@@ -33,8 +32,11 @@ func loadPackage(t *testing.T, dir string) (*token.FileSet, *types.Package) {
 	if _, err := os.ReadDir(dir); err != nil { // This read makes "go test" depend on the sources.
 		t.Fatal(err)
 	}
-	trim := fmt.Sprint("-trimpath=", *recordFrom != "") // With -trimpath, Go compiles everything again.
-	list := exec.Command("go", "list", trim, "-export", "-f", "{{.ImportPath}} {{.Export}}", ".")
+	args := []string{"list", "-export", "-f", "{{.ImportPath}} {{.Export}}"}
+	if *recordFrom != "" { // A record must have no paths. Otherwise GOFLAGS decides, so that nothing is compiled again.
+		args = append(args, "-trimpath")
+	}
+	list := exec.Command("go", args...)
 	list.Dir, list.Stderr = dir, t.Output()
 	out, err := list.Output()
 	if err != nil {

@@ -1,37 +1,100 @@
-// Runtests has the parts of scripts/test.sh that a shell does badly.
+// Runtests builds and runs the tests. scripts/test.sh starts it at the root of the tree.
 //
-//	runtests extended   prints each package that has extended tests, with their names
-//	runtests report     reads "go test -json", and prints failures, skips, counts and the commands that repeat failures
-//	runtests runtime    prints the archive of the runtime for tests in virtual time; it takes -race
+//	runtests [-run REGEXP] [-list] [-record] SUITE [PACKAGE...]
+//	runtests check             fails if a test is in no shard, or a group takes too long
+//	runtests runtime [-race]   prints the archive of the runtime for tests in virtual time
+//
+// Each job of package testplan gets a process of its own, so that its cost can be measured. These are the suites:
+//
+//	quick      "make test"
+//	extended   all other tests, without the race detector
+//	ci         what CI adds to "quick": the group "ci", the shard in .ci/shard, and tests whose subject has changed
+//	1, 2, 3    one shard
+//	all        every job
+//	tests      every job but those of the race detector
+//	new        the jobs that the table lacks
+//	standard   all tests but those with the mark tiertest.Extended
+//	long       all tests at their full size
+//	short      the short tests
+//	race       the short tests under the race detector
 package main
 
 import (
+	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
-	"strings"
+	"os/signal"
+	"slices"
+	"syscall"
 
 	"github.com/atollstore/atoll/internal/testing/sim/overlay"
+	"github.com/atollstore/atoll/internal/testing/testplan"
 )
 
+// options are the command line of a run.
+type options struct {
+	suite, run   string
+	packages     []string
+	list, record bool
+}
+
 func main() {
-	var err error
-	switch strings.Join(os.Args[1:], " ") {
-	case "extended":
-		err = listExtended(os.DirFS("."), os.Stdout)
-	case "report":
-		err = report(os.Stdin, os.Stdout, os.Getenv("CI") != "")
-	case "runtime", "runtime -race":
-		var archive string
-		archive, err = overlay.Runtime([]overlay.Patch{overlay.IdleMutexes}, os.Args[2:]...)
-		fmt.Println(archive)
-	default:
-		err = fmt.Errorf("usage: runtests extended|report|runtime")
+	var o options
+	flag.StringVar(&o.run, "run", "", "run only the tests that match, as for \"go test\"")
+	flag.BoolVar(&o.list, "list", false, "print the jobs instead of running them")
+	flag.BoolVar(&o.record, "record", false, "write the costs of the jobs that pass into "+testplan.TableFile)
+	flag.Parse()
+	o.suite = "quick"
+	if flag.NArg() > 0 {
+		o.suite, o.packages = flag.Arg(0), flag.Args()[1:]
 	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop) // A second signal ends the program immediately.
+	err := dispatch(ctx, o)
+	stop()
 	if err != nil {
 		if !errors.Is(err, errFailed) {
 			fmt.Fprintln(os.Stderr, "runtests:", err)
 		}
 		os.Exit(1)
 	}
+}
+
+func dispatch(ctx context.Context, o options) error {
+	if o.suite == "runtime" {
+		archive, err := virtualRuntime(o.packages...)
+		fmt.Println(archive)
+		return err
+	}
+	plan, err := testplan.Load(os.DirFS("."))
+	if err != nil {
+		return err
+	}
+	if o.suite == "check" {
+		return plan.Check()
+	}
+	if o.record && slices.Contains([]string{"short", "long", "race"}, o.suite) {
+		return fmt.Errorf("-record: the suite %q does not run the table's jobs", o.suite)
+	}
+	s, err := selectSuite(plan, o)
+	if err != nil {
+		return err
+	}
+	if o.list {
+		s.print(os.Stdout)
+		return nil
+	}
+	costs, err := runSuite(ctx, s, o)
+	if o.record && ctx.Err() == nil {
+		plan.Record(costs)
+		err = errors.Join(err, os.WriteFile(testplan.TableFile, plan.Table(), 0o666))
+	}
+	return err
+}
+
+// virtualRuntime returns the archive that scripts/toolexec.sh links in place of package runtime.
+func virtualRuntime(flags ...string) (string, error) {
+	return overlay.Runtime([]overlay.Patch{overlay.IdleMutexes}, flags...)
 }

@@ -7,6 +7,9 @@ import (
 	"strings"
 )
 
+// script is the command that starts this program.
+const script = "bash scripts/test.sh"
+
 // seedLine matches what tiertest.Seed logs.
 var seedLine = regexp.MustCompile(`seed: (ATOLL_SEED=\d+)`)
 
@@ -28,12 +31,12 @@ func (t *tally) noteSeed(e event) {
 // test, because subtests can depend on earlier ones.
 func (t *tally) noteRepeat(e event) {
 	e = e.topLevel()
-	command := e.Command
+	command := t.command
 	if !strings.Contains(command, "ATOLL_SEED=") {
 		command = t.seeds[e.name()] + command
 	}
 	if e.Test != "" {
-		command += fmt.Sprintf(" -run '^%s$'", e.Test)
+		command = strings.Replace(command, script, fmt.Sprintf("%s -run '^%s$'", script, e.Test), 1)
 	}
 	command += " " + strings.Replace(e.Package, module, ".", 1)
 	if !slices.Contains(t.repeats, command) {

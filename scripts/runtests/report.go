@@ -1,24 +1,27 @@
 package main
 
 import (
-	"bufio"
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/atollstore/atoll/internal/testing/testplan"
 )
 
 const (
-	// maxListed is how many of the tests that a tier leaves out are named.
+	// maxListed is how many of the tests that skip for one reason are named.
 	maxListed = 10
 	// slowest is how many of the slowest tests are named.
-	slowest = 25
+	slowest = 10
 	// maxMessages is how many of a failed test's messages the summary repeats.
 	maxMessages = 4
 
@@ -40,7 +43,6 @@ var (
 type event struct {
 	Action, Package, Test, Output string
 	Elapsed                       float64
-	Command                       string // scripts/test.sh adds it: "go test" with the run's variables and flags.
 }
 
 func (e event) name() string {
@@ -58,33 +60,36 @@ type tally struct {
 	seeds   map[string]string   // The key is a top-level test.
 	running map[string]event    // It has the tests that have neither ended nor paused.
 	repeats []string
+	command string // It repeats the job whose events are being added.
 }
 
-// report prints the output of failed tests as they end, and then a summary. It returns an error
-// if a test failed or none passed.
-func report(in io.Reader, out io.Writer, strict bool) error {
-	t := &tally{out: out, strict: strict, output: map[string][]byte{}, skipped: map[string][]string{}, seeds: map[string]string{}, running: map[string]event{}}
-	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, 64<<20)
-	for lines.Scan() {
+func newTally(out io.Writer, strict bool) *tally {
+	return &tally{
+		out: out, strict: strict,
+		output: map[string][]byte{}, skipped: map[string][]string{}, seeds: map[string]string{}, running: map[string]event{},
+	}
+}
+
+// addJob adds the events of a job that has ended with the given error, and prints the output of its failed tests.
+// It reports whether the job has passed.
+func (t *tally) addJob(j testplan.Job, events []byte, err error, command string) bool {
+	t.command = command
+	before, ran := len(t.failed), false
+	for line := range bytes.Lines(events) {
 		var e event
-		if json.Unmarshal(lines.Bytes(), &e) != nil {
-			fmt.Fprintln(out, lines.Text())
-			continue
-		}
+		err = errors.Join(err, json.Unmarshal(line, &e))
+		ran = ran || e.Test != ""
 		t.add(e)
 	}
-	t.summarize()
-	if len(t.failed) > 0 || len(t.passed) == 0 {
-		return errFailed
+	if err == nil && !ran && j.Single() {
+		err = errors.New("its process has not run it")
 	}
-	return lines.Err()
+	t.endJob(j, err, len(t.failed) > before)
+	return len(t.failed) == before
 }
 
 func (t *tally) add(e event) {
 	switch e.Action {
-	case "build-output":
-		fmt.Fprint(t.out, e.Output)
 	case "run", "cont":
 		t.running[e.name()] = e
 	case "pause":
@@ -93,9 +98,7 @@ func (t *tally) add(e event) {
 		t.noteSeed(e)
 		t.output[e.name()] = append(t.output[e.name()], e.Output...)
 	case "pass", "fail", "skip":
-		if e.Test == "" {
-			t.endPackage(e)
-		} else {
+		if e.Test != "" {
 			t.endTest(e)
 		}
 	}
@@ -139,37 +142,38 @@ func lastMessages(output []byte) (text string) {
 	return text
 }
 
-// endPackage also prints the output of tests that a panic or a timeout has cut short.
-func (t *tally) endPackage(e event) {
-	inPackage := func(name string) bool { return strings.HasPrefix(name, e.name()) }
+// endJob prints the output of tests that a panic or a timeout has cut short. It notes the job itself as failed
+// if no test explains its error, as after a leak of goroutines.
+func (t *tally) endJob(j testplan.Job, err error, explained bool) {
+	defer clear(t.running)
+	defer clear(t.output)
+	if err == nil {
+		return
+	}
 	for _, name := range slices.Sorted(maps.Keys(t.output)) {
-		if !inPackage(name) {
-			continue
-		}
-		if e.Action == "fail" {
-			fmt.Fprintf(t.out, "%s", t.output[name])
-		}
-		test, cutShort := t.running[name]
-		if cutShort && e.Action == "fail" {
-			t.failed = append(t.failed, name+" was cut short")
-			t.noteRepeat(test)
-		}
-		delete(t.running, name)
-		delete(t.output, name)
+		fmt.Fprintf(t.out, "%s", t.output[name])
 	}
-	if e.Action == "pass" {
-		fmt.Fprintf(t.out, "ok  \t%s\t%.1fs\n", e.Package, e.Elapsed)
+	for _, name := range slices.Sorted(maps.Keys(t.running)) {
+		t.failed, explained = append(t.failed, name+" was cut short"), true
+		t.noteRepeat(t.running[name])
 	}
-	if e.Action == "fail" && !slices.ContainsFunc(t.failed, inPackage) {
-		t.noteRepeat(e)
-		t.failed = append(t.failed, e.name())
+	if explained {
+		return
 	}
+	t.failed = append(t.failed, fmt.Sprintf("%v: %v", j.ID, err))
+	e := event{Package: path.Join(module, j.Package)}
+	if j.Single() {
+		e.Test = j.Name
+	}
+	t.noteRepeat(e)
 }
 
-func (t *tally) summarize() {
+// summarize prints the skips, the failures and the notes. It returns an error if a test has failed or none has passed.
+func (t *tally) summarize(notes []string) error {
 	slices.SortFunc(t.passed, func(a, b event) int { return cmp.Compare(b.Elapsed, a.Elapsed) })
 	fmt.Fprintln(t.out, "slowest:")
-	for _, e := range t.passed[:min(len(t.passed), slowest)] {
+	topLevel := slices.DeleteFunc(slices.Clone(t.passed), func(e event) bool { return strings.Contains(e.Test, "/") })
+	for _, e := range topLevel[:min(len(topLevel), slowest)] {
 		fmt.Fprintf(t.out, "  %s (%.0fs)\n", e.name(), e.Elapsed)
 	}
 	skipped := 0
@@ -177,7 +181,7 @@ func (t *tally) summarize() {
 		names := t.skipped[reason]
 		skipped += len(names)
 		fmt.Fprintf(t.out, "skipped %d, %s\n", len(names), reason)
-		if len(names) <= maxListed || !strings.HasPrefix(reason, "tier: ") {
+		if len(names) <= maxListed {
 			fmt.Fprintf(t.out, "  %s\n", strings.Join(names, "\n  "))
 		}
 	}
@@ -185,7 +189,14 @@ func (t *tally) summarize() {
 		fmt.Fprintln(t.out, "FAILED", name)
 	}
 	fmt.Fprintf(t.out, "%d passed, %d failed, %d skipped\n", len(t.passed), len(t.failed), skipped)
+	for _, note := range notes {
+		fmt.Fprintln(t.out, note)
+	}
 	for _, command := range t.repeats {
 		fmt.Fprintln(t.out, "repeat:", command)
 	}
+	if len(t.failed) > 0 || len(t.passed) == 0 {
+		return errFailed
+	}
+	return nil
 }

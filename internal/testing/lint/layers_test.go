@@ -27,7 +27,9 @@ var layers = map[string]int{
 	"scripts/portable":      0, // a check of make lint
 	"scripts/runtests":      1,
 	"internal/testing/lint": 0,
-	"internal/base/retry":   0,
+
+	"internal/testing/testplan": 0,
+	"internal/base/retry":       0,
 
 	"internal/testing/sim/overlay": 0,
 

@@ -4,8 +4,8 @@
 // ATOLL_TIER names the highest tier that runs. Without it, "go test" runs up to the extended tier,
 // and "go test -short" the short one. ATOLL_LONG=1 means the long tier.
 //
-// scripts/runtests finds the extended tests in the source, so a test calls Extended in its own
-// body and not in a helper. In CI, that program fails every skip that does not come from here.
+// Package testplan finds the marks in the source, so a test calls Extended in its own body and
+// not in a helper. In CI, scripts/runtests fails every skip that does not come from here.
 package tiertest
 
 import (
@@ -15,12 +15,13 @@ import (
 )
 
 // Standard marks a test that is too slow for "make test-short" and the race detector.
+// Its row in .ci/tests.tsv says whether "make test" or a shard of CI runs it.
 func Standard(t testing.TB) {
 	t.Helper()
 	require(t, "standard")
 }
 
-// Extended marks a test that "make test" leaves to "make test-extended". CI runs both.
+// Extended marks a test that is too slow for "make test", or needs a large program. It runs in a shard of CI.
 func Extended(t testing.TB) {
 	t.Helper()
 	require(t, "extended")

@@ -49,7 +49,7 @@ func TestAWSCLI(t *testing.T) {
 	cache, _ := os.UserCacheDir()
 	program, err := exec.LookPath(filepath.Join(cache, "atoll/tools/aws/bin/aws")) // One on PATH may be too old to send trailers.
 	if err != nil {
-		t.Skip(`the AWS CLI is not installed; "make test-extended" installs it with micromamba`)
+		t.Skip(`the AWS CLI is not installed; "make packages" installs it with micromamba`)
 	}
 	c := startCluster(t)
 	for _, scheme := range []string{"http", "https"} {

@@ -98,7 +98,7 @@ func TestSDKs(t *testing.T) {
 	} {
 		t.Run(sdk.name, func(t *testing.T) {
 			if _, err := os.Stat(sdk.needs); err != nil {
-				t.Skipf(`the SDK for %s is not installed; "make test-extended" installs it`, sdk.name)
+				t.Skipf(`the SDK for %s is not installed; "make packages" installs it`, sdk.name)
 			}
 			b := c.bucket(t, strings.ToLower(sdk.name))
 			b.want(204, "PUT", "?policy", publicPolicy(b.bucket+"/public/*"))

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/testing/testplan"
+)
+
+const (
+	// sampleTime is how often the scheduler looks for idle processors.
+	sampleTime = 200 * time.Millisecond
+	// minIdle is the share of all processor time that must be idle for one more job to start.
+	minIdle = 0.1
+)
+
+// scheduler keeps the processors busy without overloading them. Tests of servers often wait, for leases and
+// restarts, so it starts more jobs than there are processors as long as some processor time is idle.
+type scheduler struct {
+	minJobs, maxJobs int
+	// idle returns the share of processor time that was idle since its last call.
+	idle func() float64
+}
+
+// run calls work for each job, and returns when all calls have ended. The longest jobs come first, so that none
+// is left to run by itself. Jobs that need the whole machine come last, one by one. A done ctx starts no more.
+func (s scheduler) run(ctx context.Context, jobs []testplan.Job, work func(testplan.Job)) {
+	jobs = slices.SortedStableFunc(slices.Values(jobs), func(a, b testplan.Job) int { return cmp.Compare(b.Wall, a.Wall) })
+	shared := slices.DeleteFunc(slices.Clone(jobs), testplan.Job.Alone)
+	s.runShared(ctx, shared, work)
+	for _, j := range jobs {
+		if j.Alone() && ctx.Err() == nil {
+			work(j)
+		}
+	}
+}
+
+func (s scheduler) runShared(ctx context.Context, jobs []testplan.Job, work func(testplan.Job)) {
+	ended, running := make(chan struct{}), 0
+	sample := time.NewTicker(sampleTime)
+	defer sample.Stop()
+	for _, j := range jobs {
+		for start := running < s.minJobs; !start; {
+			select {
+			case <-ended:
+				running--
+				start = running < s.minJobs
+			case <-sample.C:
+				start = s.idle() >= minIdle && running < s.maxJobs
+			}
+		}
+		if ctx.Err() != nil {
+			break
+		}
+		running++
+		go func() {
+			work(j)
+			ended <- struct{}{}
+		}()
+	}
+	for range running {
+		<-ended
+	}
+}
+
+// idleMeter returns a scheduler's idle function for this machine. Without /proc/stat, nothing is idle.
+func idleMeter() func() float64 {
+	var lastIdle, lastTotal float64
+	return func() float64 {
+		var user, nice, system, idle, iowait, irq, softirq float64
+		text, _ := os.ReadFile("/proc/stat")
+		_, err := fmt.Sscanf(string(text), "cpu %f %f %f %f %f %f %f", &user, &nice, &system, &idle, &iowait, &irq, &softirq)
+		total := user + nice + system + idle + iowait + irq + softirq
+		if err != nil || total == lastTotal {
+			return 0
+		}
+		share := (idle + iowait - lastIdle) / (total - lastTotal)
+		lastIdle, lastTotal = idle+iowait, total
+		return share
+	}
+}

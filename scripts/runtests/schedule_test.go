@@ -1,0 +1,59 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/atollstore/atoll/internal/testing/testplan"
+)
+
+func TestSchedulerUsesOnlyIdleTime(t *testing.T) {
+	chaos := job("e2e/chaos", "TestChaos", "TestChaos")
+	chaos.Wall, chaos.Tests[0].Extended = 100, true
+	jobs := []testplan.Job{chaos}
+	for i := range 10 {
+		j := job("p", fmt.Sprint("Test", i), fmt.Sprint("Test", i))
+		j.Wall = float64(10 + i)
+		jobs = append(jobs, j)
+	}
+	for idle, want := range map[float64]int{0: 2, 0.5: 4} {
+		synctest.Test(t, func(t *testing.T) {
+			var mu sync.Mutex
+			running, peak, begun := 0, 0, time.Now()
+			starts := map[string]time.Duration{}
+			s := scheduler{minJobs: 2, maxJobs: 4, idle: func() float64 { return idle }}
+			s.run(t.Context(), jobs, func(j testplan.Job) {
+				mu.Lock()
+				running++
+				peak, starts[j.Name] = max(peak, running), time.Since(begun)
+				if j.Alone() && (running > 1 || len(starts) < len(jobs)) {
+					t.Errorf("the chaos runs as one of %d jobs, and as number %d", running, len(starts))
+				}
+				mu.Unlock()
+				time.Sleep(time.Duration(j.Wall) * time.Second)
+				mu.Lock()
+				running--
+				mu.Unlock()
+			})
+			if peak != want || len(starts) != len(jobs) || running != 0 || starts["Test9"] != 0 {
+				t.Errorf("idle %v: %d jobs at a time, want %d; %d still run; they started at %v", idle, peak, want, running, starts)
+			}
+		})
+	}
+}
+
+func TestSchedulerStops(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	ran := 0
+	scheduler{minJobs: 1, maxJobs: 1, idle: idleMeter()}.run(ctx, []testplan.Job{batch, batch}, func(testplan.Job) {
+		ran++
+		cancel()
+	})
+	if ran != 1 {
+		t.Errorf("%d jobs ran, want 1", ran)
+	}
+}
