@@ -150,7 +150,9 @@ func (w *world) crashOnFullDisks() {
 		wg.Go(func() { keepFull(d, statusLag+5*time.Second) })
 	}
 	concurrently(w.machines, func(m *machine) { m.keepDown(m.kill, time.Second) })
+	w.allDurable = true
 	concurrently(w.media, func(m *medium) { m.checkContents() })
+	w.allDurable = false
 	w.covered("crash on full disks")
 }
 

@@ -67,7 +67,7 @@ func (p *mountPoint) read(ctx context.Context, key, _ int) ([]int64, error) {
 			return err
 		}
 		unconfirmed = k.w.unconfirmed[fileWrite{p.name, key, values[0]}] > 0
-		if unconfirmed {
+		if unconfirmed && !k.w.allDurable { // A sync fails on full disks.
 			return sync()
 		}
 		return nil

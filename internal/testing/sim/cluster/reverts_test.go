@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/host/hosttest"
 	"github.com/atollstore/atoll/internal/catalog/kv"
 )
@@ -31,12 +32,17 @@ func (w *world) takeSnapshot() snapshot {
 	return s
 }
 
-// takeStoppedSnapshot stops all servers for a snapshot, and starts them again.
-func (w *world) takeStoppedSnapshot() snapshot {
-	concurrently(w.machines, func(m *machine) {
+// takeStoppedSnapshot stops all servers for a snapshot, and starts them again. Unless last is nil, it outlasts the others.
+func (w *world) takeStoppedSnapshot(last *machine) snapshot {
+	stop := func(m *machine) {
 		m.down++
 		m.terminate()
-	})
+	}
+	concurrently(filter(w.machines, func(m *machine) bool { return m != last }), stop)
+	if last != nil {
+		time.Sleep(revertLag)
+		stop(last)
+	}
 	s := w.takeSnapshot()
 	for _, m := range w.machines {
 		m.down--
@@ -46,12 +52,15 @@ func (w *world) takeStoppedSnapshot() snapshot {
 	return s
 }
 
-// drawSnapshot returns a snapshot of running or stopped servers, after which clients have written. With anyAge, it may
-// come from an earlier episode.
-func (w *world) drawSnapshot(anyAge bool) snapshot {
-	take := pick(w, w.takeSnapshot, w.takeSnapshot, w.takeStoppedSnapshot)
+// drawSnapshot returns a snapshot of running or stopped servers, after which clients have written. A survivor is up in
+// it, or has stopped last, since its disks would otherwise be refused. Without one, it may come from an earlier episode.
+func (w *world) drawSnapshot(survivor *machine) snapshot {
+	if survivor != nil {
+		time.Sleep(revertLag) // The survivor's counter passes the last change of any node.
+	}
+	take := pick(w, w.takeSnapshot, w.takeSnapshot, func() snapshot { return w.takeStoppedSnapshot(survivor) })
 	s := take()
-	if anyAge {
+	if survivor == nil {
 		s = pick(w, w.snapshots...)
 	}
 	time.Sleep(w.between(revertLag, 4*revertLag))
@@ -75,7 +84,7 @@ func (w *world) revertDisk() {
 	if len(filter(w.media, func(m *medium) bool { return m.tolerates() < 1 })) > 0 {
 		return
 	}
-	s, d := w.drawSnapshot(true), pick(w, w.disks()...)
+	s, d := w.drawSnapshot(nil), pick(w, w.disks()...)
 	if s.disks[d] == nil {
 		return
 	}
@@ -100,7 +109,7 @@ func (w *world) revertDisk() {
 // revertCatalog puts back the system disks of all servers, but not their data disks. Nobody says so, and nothing is lost.
 func (w *world) revertCatalog() {
 	w.logf("episode: reverted catalog")
-	s := w.drawSnapshot(true)
+	s := w.drawSnapshot(nil)
 	w.revertEtcd(s)
 	concurrently(w.machines, func(m *machine) {
 		time.Sleep(w.between(time.Millisecond, 10*time.Second))
@@ -111,17 +120,24 @@ func (w *world) revertCatalog() {
 	w.covered("reverted catalog")
 }
 
-// revertMajority puts back etcd and all machines but one, which has a replica of everything and starts first.
+// revertMajority puts back etcd and all machines but one, which has a replica of everything and starts first. Media
+// that lack a replica on some host make way for new ones.
 func (w *world) revertMajority() {
 	w.logf("episode: reverted majority")
-	partial := func(m *medium) bool {
-		v := m.describe()
-		return !strings.HasPrefix(v.Redundancy, "replicas") || int(v.Replicas) < w.hosts() || v.Parent != ""
-	}
-	if w.hosts() < 2 || len(filter(w.media, partial)) > 0 {
+	hosts := w.hosts()
+	if hosts < 2 || hosts > atoll.MaxCopies {
 		return
 	}
-	s, newer := w.drawSnapshot(false), pick(w, w.disks()...).machine
+	concurrently(filter(w.media, func(m *medium) bool {
+		v := m.describe()
+		return !strings.HasPrefix(v.Redundancy, "replicas") || int(v.Replicas) < hosts || v.Parent != ""
+	}), w.forget)
+	w.deleteUnknownMedia()
+	for len(w.media) < 2 {
+		w.createBusyMedium(hosts)
+	}
+	newer := pick(w, w.disks()...).machine
+	s := w.drawSnapshot(newer)
 	w.revertEtcd(s)
 	newer.down--
 	newer.boot()

@@ -61,6 +61,7 @@ type world struct {
 
 	mountPoints []*mountPoint
 	unconfirmed map[fileWrite]int // These writes are running, or have failed.
+	allDurable  bool              // No client has written since all servers crashed, so a reader need not sync.
 }
 
 // stableProtoJSON keeps protobuf from adding spaces by the program's hash, which would change the time on a link.
