@@ -46,6 +46,7 @@ type recoverable struct {
 	writer
 	journal    bool          // journal is SessionOptions.Journal.
 	token      atomic.Uint64 // token changes under recoveries.mu, and is 0 only once the index says so.
+	asked      atomic.Bool   // The mount has asked for a checkpoint.
 	disturbed  atomic.Bool   // Another client has changed or locked something since the last checkpoint.
 	diverged   atomic.Bool   // Another client has done so at any time.
 	marks      atomic.Uint64 // marks counts the requests that were marked as applied.
@@ -346,6 +347,8 @@ func (c *Client) Checkpoint(ctx context.Context, dirty bool, informed func() boo
 		return Checkpoint{}, nil
 	case f.opts.ReadOnly:
 		return Checkpoint{Session: f.versionID() * bit(len(locks) == 0)}, nil
+	case !s.asked.Swap(true) && f.index.LackedSpace(): // A new mount waits for this call, and its readers need no space.
+		return Checkpoint{}, ErrNoSpace
 	}
 	if err := c.beginRound(); err != nil {
 		return Checkpoint{}, err

@@ -42,6 +42,25 @@ func TestLostNumbersAreNotReused(t *testing.T) {
 	}
 }
 
+// An opening may have waited long for space. A new mount, which serves nothing before its first checkpoint ends, does not wait again.
+func TestNewMountDoesNotWaitForSpace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReopened(t)
+		checkpoint(t, r.Attach(journalOptions()))
+		r.Abort()
+		r.v.Writes.Arm(0, 1<<30)
+		r.open(Options{Medium: 7, Epoch: 2})
+		r.v.Writes.Clear()
+		c := r.Attach(journalOptions())
+		if _, err := c.Checkpoint(t.Context(), true, func() bool { return true }); err != ErrNoSpace || r.index.Prepared() {
+			t.Errorf("the first checkpoint tried to write, and returned %v", err)
+		}
+		if at := checkpoint(t, c); at.Token == 0 {
+			t.Error("the second checkpoint has no token, although there is space again")
+		}
+	})
+}
+
 // The token of the session with the lease is void once another client has changed, synced or locked
 // anything, and comes back with the second checkpoint after that.
 func TestOthersRevokeToken(t *testing.T) {

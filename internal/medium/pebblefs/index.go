@@ -112,6 +112,9 @@ func (x *Index) Fail(err error) { x.failure.set(err) }
 // Prepared reports whether Prepare has nothing to do.
 func (x *Index) Prepared() bool { return x.fs == nil || x.fs.Prepared() }
 
+// LackedSpace reports whether Prepare has failed for lack of space, and not succeeded since.
+func (x *Index) LackedSpace() bool { return !x.Prepared() && x.fs.deferral.attempts.Load() > 0 }
+
 // WouldWait reports whether Prepare would wait for the minimum of replicas.
 func (x *Index) WouldWait() bool { return !x.Prepared() && x.fs.vol.BelowMinimum() }
 
