@@ -24,6 +24,10 @@ import (
 // The next good copy there deletes the version.
 const PropMadeFor = medium.PropForRemote
 
+// settleLimit is how long one attempt to copy waits for a version's checkpoint, which may need a node that is down. The
+// attempt must fail, because the rule's next run waits for it.
+const settleLimit = 30 * time.Second
+
 // copy sends a version to the store, records it as good, and applies retention.
 func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	rec, err := r.liveMedium(ctx, j)
@@ -198,6 +202,11 @@ type source struct {
 }
 
 func openSource(ctx context.Context, media *mediaset.Set, rec catalog.Medium, version uint64) (*source, error) {
+	settling, cancel := context.WithTimeout(ctx, settleLimit)
+	defer cancel()
+	if err := media.Settled(settling, rec.ID); err != nil {
+		return nil, err
+	}
 	pages, err := ingest.ReadPages(ctx, media, rec.ID, medium.VersionSpec{Number: version}, 0)
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = finalError{fmt.Errorf("version %d of %s was deleted before it was copied: %w", version, naming.Called(rec), atoll.ErrNotExist)}

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -135,17 +137,24 @@ func (b *Backend) settle(ctx context.Context, parts []part, id string, commit bo
 
 // unmake deletes versions of a group that is not whole.
 func (b *Backend) unmake(ctx context.Context, made []*atollv1.Version) error {
-	var errs []error
-	for _, v := range made {
-		name, no := fmt.Sprintf("%s@%d", v.Medium, v.Number), false
-		if v.Protected {
-			_, err := b.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: name, Protected: &no})
-			errs = append(errs, err)
-		}
-		_, err := b.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: name})
-		errs = append(errs, err)
+	// A deletion waits for the version's checkpoint, which may need a node that is down.
+	ctx, cancel := context.WithTimeout(ctx, mediaset.SnapshotLimit(len(made)))
+	defer cancel()
+	var deleting errgroup.Group
+	deleting.SetLimit(parallelProbes)
+	errs := make([]error, len(made))
+	for i, v := range made {
+		deleting.Go(func() error {
+			name, no := fmt.Sprintf("%s@%d", v.Medium, v.Number), false
+			if v.Protected {
+				_, errs[i] = b.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: name, Protected: &no})
+			}
+			_, err := b.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: name})
+			errs[i] = errors.Join(errs[i], err)
+			return nil
+		})
 	}
-	return errors.Join(errs...)
+	return errors.Join(deleting.Wait(), errors.Join(errs...))
 }
 
 // groupSet has the groups for which media of this server are at rest.
