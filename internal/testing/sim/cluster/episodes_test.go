@@ -299,7 +299,7 @@ func (w *world) replace(old *disk) {
 		list, err := ask(w, w.api().Cluster.ListNodes, &atollv1.ListNodesRequest{})
 		for _, n := range list.GetNodes() {
 			if n.Id == id && n.State != "removed" {
-				return fmt.Errorf("node %d is in %d copysets; %v", id, n.Copysets, w.healthy())
+				return fmt.Errorf("node %d is in %d copysets; %v", id, n.Copysets, errors.Join(w.recoverMediaInDoubt(), w.healthy()))
 			}
 		}
 		return err

@@ -38,7 +38,9 @@ func (w *world) checkRecovery() {
 		time.Sleep(statusLead)
 	}
 	w.deleteUnknownMedia()
-	w.within(w.plan.recovery, "the cluster becomes healthy", func() error { return errors.Join(w.alignClones(), w.verifyAfterReadErrors(), w.healthy()) })
+	w.within(w.plan.recovery, "the cluster becomes healthy", func() error {
+		return errors.Join(w.alignClones(), w.verifyAfterReadErrors(), w.recoverMediaInDoubt(), w.discardAfterRevert(), w.healthy())
+	})
 	w.logf("the cluster is healthy")
 	w.diskVanished = false
 	concurrently(w.media, func(m *medium) {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -77,13 +78,22 @@ func (w *world) checkRevertReport(line []byte) {
 	}
 }
 
-// revertDisk puts back an earlier copy of one disk. Media with redundancy lose nothing, and the disk is refilled by
-// the time that the cluster is healthy.
+// revertDisk puts back an earlier copy of one disk, after it has deleted the media without redundancy. The others lose
+// nothing, and the disk is refilled by the time that the cluster is healthy.
 func (w *world) revertDisk() {
 	w.logf("episode: reverted disk")
-	if len(filter(w.media, func(m *medium) bool { return m.tolerates() < 1 })) > 0 {
+	if len(w.disks()) < 2 {
 		return
 	}
+	concurrently(filter(w.media, func(m *medium) bool { return m.tolerates() < 1 }), w.forget)
+	w.deleteUnknownMedia()
+	w.within(requestLimit, "create a medium", func() error { // The replicas of a volume can be counted.
+		m, err := w.createMediumWith(writethrough, "replicas=2")
+		if err == nil {
+			m.startClients()
+		}
+		return err
+	})
 	s, d := w.drawSnapshot(nil), pick(w, w.disks()...)
 	if s.disks[d] == nil {
 		return
@@ -97,13 +107,21 @@ func (w *world) revertDisk() {
 		w.logf("%v, node %d, goes back by %v", d, d.nodeID(), time.Since(s.taken))
 		d.load(s.disks[d].Clone())
 	}, w.between(time.Millisecond, 20*time.Second))
-	w.within(w.plan.recovery, "the disk is refilled", func() error {
-		if err := w.discardUnclaimed(); err != nil { // The disk may have brought back deleted media.
-			return err
-		}
-		return w.healthy()
+	w.within(w.plan.recovery, "the disk is refilled", func() error { return errors.Join(w.discardAfterRevert(), w.healthy()) })
+	concurrently(w.media, func(m *medium) { // The scrub would repair the rest later, but status has not waited for that.
+		m.pause()
+		values := m.checkContents()
+		w.within(statusLag, m.name+" has the replicas that status reports", func() error { return m.checkReplicas(values) })
 	})
 	w.covered("reverted disk")
+}
+
+// discardAfterRevert discards the segments of deleted media, which a reverted disk may have brought back.
+func (w *world) discardAfterRevert() error {
+	if !w.reverted {
+		return nil
+	}
+	return w.discardUnclaimed()
 }
 
 // revertCatalog puts back the system disks of all servers, but not their data disks. Nobody says so, and nothing is lost.

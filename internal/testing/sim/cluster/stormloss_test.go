@@ -1,11 +1,15 @@
 package cluster
 
 import (
+	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/catalog"
 )
 
 const lostInStorm = "lost disk in a storm"
@@ -54,4 +58,21 @@ func (w *world) loseDiskInStorm() {
 	w.within(w.plan.recovery, "all servers start", w.allServe)
 	time.Sleep(statusLead)
 	w.replace(d)
+}
+
+// recoverMediaInDoubt follows the advice of status for media whose other replica crashed before their disk was lost in a
+// storm. The model then shows whether that replica had everything.
+func (w *world) recoverMediaInDoubt() error {
+	if !slices.Contains(w.past, lostInStorm) {
+		return nil
+	}
+	status, err := ask(w, w.api().Cluster.GetStatus, &atollv1.GetStatusRequest{})
+	for _, p := range status.GetProblems() {
+		var name string
+		_, _ = fmt.Sscanf(p.Text, "%q", &name)
+		if p.Code == string(catalog.DefectInDoubt) && strings.Contains(p.Fix, "atoll volume recover") {
+			err = errors.Join(err, errorOf(call(w, w.api().Volumes.RecoverVolume, &atollv1.RecoverVolumeRequest{Name: name})))
+		}
+	}
+	return err
 }
