@@ -113,6 +113,7 @@ func (w *world) revertDisk() {
 		values := m.checkContents()
 		w.within(statusLag, m.name+" has the replicas that status reports", func() error { return m.checkReplicas(values) })
 	})
+	time.Sleep(time.Minute + statusLead) // The search for unclaimed segments pauses for a minute after a failure.
 	w.covered("reverted disk")
 }
 
