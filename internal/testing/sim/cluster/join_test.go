@@ -31,7 +31,7 @@ func (w *world) grow() {
 // join adds a server, which faults can strike from its first start on. An interrupted join may use up
 // its token, so the operator supplies new ones until the server runs.
 func join(w *world, _ *medium) error {
-	if len(w.machines) >= maxServers {
+	if len(w.machines) >= maxServers || w.codedOnOneHost {
 		return errSkipped
 	}
 	invitation, err := w.invite()

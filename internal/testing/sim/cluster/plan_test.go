@@ -146,7 +146,9 @@ func (w *world) drawRedundancy() string {
 		domains = len(w.disks())
 	}
 	byDomains := [][]string{{"replicas=1"}, {"replicas=2", "replicas=2"}, {"replicas=3", "replicas=3", "ec=2+1"}, {"ec=2+2"}, {"ec=3+2"}}
-	return pick(w, slices.Concat(byDomains[:min(domains, len(byDomains))]...)...)
+	redundancy := pick(w, slices.Concat(byDomains[:min(domains, len(byDomains))]...)...)
+	w.codedOnOneHost = w.codedOnOneHost || w.hosts() == 1 && strings.HasPrefix(redundancy, "ec")
+	return redundancy
 }
 
 func (w *world) createMedium() (*medium, error) {

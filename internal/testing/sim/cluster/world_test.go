@@ -45,6 +45,9 @@ type world struct {
 	lostNodes []uint32          // The disks of these nodes are gone.
 	snapshots []snapshot        // A hypervisor takes one of all running machines before each episode.
 	reverted  bool              // Something has gone back in time.
+	// codedOnOneHost says that a code was chosen for the disks of the only host. With a second host, status would rightly
+	// stay degraded until there are enough for that code.
+	codedOnOneHost bool
 
 	media             []*medium
 	s3Key, s3Secret   string
