@@ -93,7 +93,6 @@ type NodeReport struct {
 
 // Lack describes the media of which a node lacks replicas, by the first of them.
 type Lack struct {
-	Media  int    `json:"media"`
 	Medium string `json:"medium"`        // Medium is the name, or else the ID.
 	Err    string `json:"err,omitempty"` // Err is empty until an attempt to copy has failed.
 }

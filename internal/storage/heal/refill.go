@@ -14,7 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/qos"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/storage/wire"
+	"github.com/atollstore/atoll/internal/storage/stream"
 )
 
 const (
@@ -112,7 +112,6 @@ func (r *refiller) search(ctx context.Context) (lack *catalog.Lack, err error) {
 			if lack == nil {
 				lack = &catalog.Lack{Medium: r.nameOf(ctx, head.Medium), Err: err.Error()}
 			}
-			lack.Media++
 		}
 	}
 	if r.due {
@@ -231,7 +230,7 @@ func (r *refiller) settle(ctx context.Context, id atoll.MediumID) {
 
 // lacks reports whether the refiller has to make a replica. Those that are listed as unverified are the primary's work.
 func (r *refiller) lacks(ctx context.Context, s catalog.Sealed) (bool, error) {
-	own, there, err := replicaOn(ctx, r.node, s.Seg)
+	own, there, err := stream.ReplicaOn(ctx, r.node, s.Seg)
 	if there && !own.Sealed {
 		r.node.Trust(s.Seg)
 	}
@@ -248,7 +247,7 @@ func (r *refiller) copy(ctx context.Context, s catalog.Sealed) error {
 		if err != nil || id == r.id || !lives(st, id) {
 			continue
 		}
-		if c, there, _ := replicaOn(ctx, node, s.Seg); there && c.Length >= s.Length {
+		if c, there, _ := stream.ReplicaOn(ctx, node, s.Seg); there && c.Length >= s.Length {
 			if from = append(from, id); epoch == 0 || c.Epoch < epoch {
 				epoch = c.Epoch
 			}
@@ -269,19 +268,6 @@ func (r *refiller) copy(ctx context.Context, s catalog.Sealed) error {
 	return nil
 }
 
-// replicaOn returns what a node lists of a segment.
-func replicaOn(ctx context.Context, node wire.Node, seg atoll.SegmentID) (c wire.SegmentInfo, there bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
-	defer cancel()
-	before := seg
-	before.Copyset--
-	list, err := node.List(ctx, before, 1)
-	if err != nil || len(list) == 0 || list[0].Seg != seg {
-		return c, false, err
-	}
-	return list[0], true, nil
-}
-
 // report sets what the node's reports say that it lacks.
 func (r *refiller) report(lack *catalog.Lack) {
 	r.h.mu.Lock()
@@ -295,7 +281,7 @@ func (r *refiller) reportCopying(ctx context.Context, id atoll.MediumID) {
 	reported := r.h.mu.lacks[r.id] != nil
 	r.h.mu.Unlock()
 	if !reported {
-		r.report(&catalog.Lack{Media: 1, Medium: r.nameOf(ctx, id)})
+		r.report(&catalog.Lack{Medium: r.nameOf(ctx, id)})
 	}
 }
 

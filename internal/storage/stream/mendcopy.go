@@ -37,7 +37,7 @@ func (n *Nodes) MendCopy(ctx context.Context, seg atoll.SegmentID, id atoll.Node
 	if len(v.Damaged) == 0 {
 		return sum, nil
 	}
-	own, there, err := inventory(ctx, node, seg)
+	own, there, err := ReplicaOn(ctx, node, seg)
 	if err != nil || !there {
 		// Deleted meanwhile: what was read may have been another segment's.
 		return Mended{}, fmt.Errorf("repair segment %v on node %v: %w", seg, id, errors.Join(err, atoll.ErrNotExist))
@@ -66,7 +66,7 @@ func (n *Nodes) MendCopy(ctx context.Context, seg atoll.SegmentID, id atoll.Node
 func (n *Nodes) sealedLength(ctx context.Context, seg atoll.SegmentID, members []atoll.NodeID) (length atoll.BlockNo) {
 	for _, id := range members {
 		if node, err := n.Node(id); err == nil {
-			if c, there, _ := inventory(ctx, node, seg); there && c.Sealed {
+			if c, there, _ := ReplicaOn(ctx, node, seg); there && c.Sealed {
 				length = max(length, c.Length)
 			}
 		}
@@ -74,8 +74,10 @@ func (n *Nodes) sealedLength(ctx context.Context, seg atoll.SegmentID, members [
 	return length
 }
 
-// inventory returns what a node lists of a segment, if it has it.
-func inventory(ctx context.Context, node wire.Node, seg atoll.SegmentID) (c wire.SegmentInfo, there bool, err error) {
+// ReplicaOn returns what a node lists of a segment, if it has it.
+func ReplicaOn(ctx context.Context, node wire.Node, seg atoll.SegmentID) (c wire.SegmentInfo, there bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	defer cancel()
 	before := seg
 	before.Copyset--
 	list, err := node.List(ctx, before, 1)
@@ -122,7 +124,7 @@ func (n *Nodes) refill(ctx context.Context, seg atoll.SegmentID, members []atoll
 		if err != nil || m == id {
 			continue
 		}
-		c, there, err := inventory(ctx, node, seg)
+		c, there, err := ReplicaOn(ctx, node, seg)
 		if err != nil || !there {
 			continue
 		}
