@@ -171,6 +171,17 @@ func (v *Set) closeEngine(ctx context.Context, o *Handle) error {
 	return err
 }
 
+// renewCensus has a database whose head had a key count track its expiring keys, so that closeEngine can store
+// the count again. No key expires in such a database, so the count reads next to nothing.
+func (o *Handle) renewCensus(ctx context.Context) {
+	if d, ok := o.slot.Engine().(*db.DB); ok {
+		select {
+		case <-d.CountExpiring():
+		case <-ctx.Done():
+		}
+	}
+}
+
 // CloseIdle closes a volume that had no user for a while.
 func (o *Handle) CloseIdle(idle time.Duration) bool {
 	v := o.set

@@ -125,6 +125,9 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		if o.swapped {
 			v.applyQuotas(ctx, o)
 		}
+		if before.Keys != nil {
+			o.renewCensus(ctx)
+		}
 		v.opts.Observer.Opened(o, time.Since(begun))
 	}
 	v.mu.Lock()
