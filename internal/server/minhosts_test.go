@@ -3,6 +3,9 @@ package server
 import (
 	"strings"
 	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
@@ -33,6 +36,10 @@ func testMinReplicasCountsHosts(t *testing.T) {
 	cfg := storageConfig(t, first, "--host", "b")
 	second := start(t, cfg, Options{})
 	eventually(t, "status says that writes need both hosts", func() bool { return strings.Contains(statusOf(t, first).Availability, "servers a and b") })
+	_, err := first.control.StartMaintenance(ctx, &atollv1.StartMaintenanceRequest{Host: "b", Duration: durationpb.New(time.Hour), DryRun: true})
+	if err == nil || !strings.Contains(err.Error(), "min-replicas") {
+		t.Errorf("the maintenance of b: %v", err)
+	}
 	mustStop(t, second)
 	eventually(t, "status says that writes wait", func() bool { return strings.Contains(statusOf(t, first).Availability, "writes wait") })
 	listed, err := c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "volume"})

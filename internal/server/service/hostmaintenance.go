@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/storage/controller"
 )
 
@@ -30,12 +31,17 @@ func (b *Backend) StartMaintenance(ctx context.Context, r *atollv1.StartMaintena
 	if err != nil {
 		return nil, fmt.Errorf("list the controllers: %w", err)
 	}
+	minReplicas := 0
+	err = b.cat.EachMedium(ctx, "", func(m catalog.Medium) { minReplicas = max(minReplicas, settings.MinReplicas(b.cat.State(), &m)) })
+	if err != nil {
+		return nil, err
+	}
 	until := b.cat.Clock().Now().Add(length).UTC().Round(time.Second)
 	out := &atollv1.StartMaintenanceResponse{Until: timestamppb.New(until)}
 	err = b.cat.ChangeMaintenance(ctx, func(m catalog.Maintenance) error {
 		st := *b.cat.State()
 		st.Maintenance = m
-		a := controller.JudgeAbsence(&st, r.Host, voters)
+		a := controller.JudgeAbsence(&st, r.Host, voters, minReplicas)
 		if extends := m.Has(r.Host) && !r.DryRun; len(a.Obstacles) > 0 && !r.Force && !extends {
 			return api.WithHint(fmt.Errorf("the cluster cannot spare host %s: %s: %w", r.Host, strings.Join(a.Obstacles, "; "), atoll.ErrBusy),
 				`wait until "atoll status" is healthy and no other host is in maintenance, or accept the outage with --force`)

@@ -18,15 +18,15 @@ type Absence struct {
 }
 
 // JudgeAbsence tells whether the cluster can spare a host, while those in maintenance are away too.
-// voters are the servers whose etcd members vote; there are none with an external etcd.
-func JudgeAbsence(st *catalog.State, host string, voters []string) (a Absence) {
+// voters are the servers whose etcd members vote; there are none with an external etcd. minReplicas is as in Availability.
+func JudgeAbsence(st *catalog.State, host string, voters []string, minReplicas int) (a Absence) {
 	rest := without(st, func(h string) bool { return h == host || st.Maintenance.Has(h) })
 	a.judgeQuorum(rest, voters)
 	if anyProcess(st, isGateway) && !anyProcess(rest, isGateway) {
 		a.Obstacles = append(a.Obstacles, "no gateway would be left to serve the media")
 	}
 	if nodes := HostNodes(st, host); len(nodes) > 0 {
-		data := judgeGateways(rest, nodes)
+		data := judgeGateways(rest, nodes, minReplicas)
 		a.Obstacles, a.Warnings = append(a.Obstacles, data.Obstacles...), append(a.Warnings, data.Warnings...)
 	}
 	for _, id := range HostNodes(st, host) {
@@ -74,10 +74,10 @@ func mostLinked(servers []*catalog.Process) (most int) {
 }
 
 // judgeGateways is judgeData for the gateway that is best off, with the nodes that it cannot reach as down.
-func judgeGateways(rest *catalog.State, nodes []atoll.NodeID) (best Absence) {
+func judgeGateways(rest *catalog.State, nodes []atoll.NodeID, minReplicas int) (best Absence) {
 	connected := func(p catalog.Process) bool { return isGateway(p) && len(p.Unreachable) == 0 }
 	if anyProcess(rest, connected) || !anyProcess(rest, isGateway) {
-		best.judgeData(rest, nodes)
+		best.judgeData(rest, nodes, minReplicas)
 		return best
 	}
 	var all []Absence
@@ -92,14 +92,14 @@ func judgeGateways(rest *catalog.State, nodes []atoll.NodeID) (best Absence) {
 			view.Nodes[id] = n
 		}
 		var a Absence
-		a.judgeData(&view, nodes)
+		a.judgeData(&view, nodes, minReplicas)
 		all = append(all, a)
 	}
 	return slices.MinFunc(all, func(a, b Absence) int { return len(a.Obstacles) - len(b.Obstacles) })
 }
 
 // judgeData adds what becomes of the data when the nodes are down, as they are in rest.
-func (a *Absence) judgeData(rest *catalog.State, nodes []atoll.NodeID) {
+func (a *Absence) judgeData(rest *catalog.State, nodes []atoll.NodeID, minReplicas int) {
 	h := &judge{st: rest}
 	h.nodes()
 	h.copysets()
@@ -111,8 +111,11 @@ func (a *Absence) judgeData(rest *catalog.State, nodes []atoll.NodeID) {
 			a.Warnings = append(a.Warnings, "without it, "+p.Text)
 		}
 	}
-	if rest.CountReplicas(takes) < clusterMinimum(rest) {
+	switch writable := rest.CountReplicas(takes); {
+	case writable < clusterMinimum(rest):
 		a.Obstacles = append(a.Obstacles, "without it, writes would wait for the cluster's min-replicas")
+	case writable < minReplicas:
+		a.Obstacles = append(a.Obstacles, fmt.Sprintf("without it, writes would wait in the media whose min-replicas is above %d", writable))
 	}
 	incomplete := countDefects(rest, catalog.DefectIncomplete)
 	if incomplete > 0 { // The host may have the only replica of some segment.

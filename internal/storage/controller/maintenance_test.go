@@ -68,7 +68,7 @@ func TestJudgeAbsence(t *testing.T) {
 		st.Copies[3], st.Defects = true, map[catalog.DefectKey]catalog.Defect{}
 		set(st, 1, 1, 2, 3)
 		c.change(st)
-		a := JudgeAbsence(st, "h1", []string{"h1", "h2", "h3"})
+		a := JudgeAbsence(st, "h1", []string{"h1", "h2", "h3"}, 0)
 		has := func(list []string, text string) bool {
 			return strings.Contains(fmt.Sprint(list), text) && (len(list) == 0) == (text == "")
 		}

@@ -35,7 +35,15 @@ func TestStatusCountsHostsForTheMinimum(t *testing.T) {
 		}
 	}
 	st := twoHosts(func(st *catalog.State) { st.Overrides.MinReplicas = 2 })
-	if got := JudgeAbsence(st, "h4", voters).Obstacles; !strings.Contains(strings.Join(got, ";"), "min-replicas") {
+	if got := JudgeAbsence(st, "h4", voters, 0).Obstacles; !strings.Contains(strings.Join(got, ";"), "min-replicas") {
 		t.Errorf("the obstacles to the maintenance of h4 are %q", got)
+	}
+}
+
+func TestMaintenanceHeedsTheMinimumOfMedia(t *testing.T) {
+	for minimum, want := range map[int]string{2: "", 3: "without it, writes would wait in the media whose min-replicas is above 2"} {
+		if got := JudgeAbsence(servers(3), "h3", nil, minimum).Obstacles; strings.Join(got, ";") != want {
+			t.Errorf("with a minimum of %d, the obstacles are %q", minimum, got)
+		}
 	}
 }
