@@ -36,6 +36,12 @@ type Missing struct {
 	probe <-chan struct{}
 }
 
+// awaitsLease reports whether the catalog says that another process serves the disk's node. That is usually this
+// server's last run, whose session a reverted data directory does not know.
+func (m Missing) awaitsLease() bool {
+	return errors.Is(m.err, atoll.ErrIdentity) && errors.Is(m.err, atoll.ErrBusy)
+}
+
 // openBlank formats the blank directories that are certainly new, and marks the others as missing. The caller
 // has already opened all disks that have a node.
 func (d *Set) openBlank(ctx context.Context, paths []string) error {
@@ -251,6 +257,9 @@ func (d *Set) Problems(st *catalog.State, host string) (out []catalog.Problem) {
 		if m.err != nil {
 			p.Text = fmt.Sprintf("disk %s on %s cannot be opened: %v", path, host, m.err)
 			p.Fix = strings.Replace(p.Fix, "mount it", "repair it, or mount the right disk there", 1)
+		}
+		if m.awaitsLease() {
+			p.Fix = "after a crash or a revert, it opens by itself when that process's lease ends; if that process still runs, this disk is a copy"
 		}
 		if errors.Is(m.err, catalog.ErrDiverged) {
 			p.Code, p.Severity, p.Fix = "disk-diverged", catalog.SeverityCritical, divergedFix(host, path, m.node)

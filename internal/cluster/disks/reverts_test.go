@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -475,5 +476,31 @@ func TestScrubFindsAbsentReplicas(t *testing.T) {
 		})
 		m.awaitHealthy()
 		m.wantAloneOnLastDisk(2)
+	})
+}
+
+// A reverted server cannot end the session of its last run, so its disks wait for that lease.
+func TestDiskAwaitsFormerLease(t *testing.T) {
+	t.Parallel()
+	if !virtualtest.Available() {
+		t.Skip("it looks at the time before a lease ends")
+	}
+	virtualtest.Run(t, func(t *testing.T) {
+		m := newMachine(t)
+		m.start()
+		crash := m.snapshot(append(m.disks, m.data)...)
+		m.stop()
+
+		crash()
+		clienttest.NoError(t, os.Remove(filepath.Join(m.data, member.SessionFile)))
+		m.start()
+		m.awaitProblem("disk-missing")
+		for _, p := range m.status().Problems {
+			if p.Code == "disk-missing" && (!strings.Contains(p.Fix, "by itself") || strings.Contains(p.Fix, "replace")) {
+				t.Errorf("%s; %s", p.Text, p.Fix)
+			}
+		}
+		m.awaitHealthy()
+		m.wantContents("v", 1)
 	})
 }

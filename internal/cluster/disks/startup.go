@@ -87,6 +87,12 @@ func (d *Set) openUsed(ctx context.Context, paths []string) (blank []string, err
 		case d.removed(m.node):
 			d.log.Info("disk not served: its node was removed", "path", path, "node", m.node)
 			d.setMissing(path, m)
+		case m.awaitsLease():
+			d.log.Warn("disk not served until the lease of its node's last process ends", "path", path, "node", m.node, "err", m.err)
+			d.setMissing(path, m)
+		case errors.Is(m.err, catalog.ErrDiverged):
+			d.log.Error(`disk refused; keep it as it is, and see "atoll status"`, "path", path, "node", m.node, "err", m.err)
+			d.setMissing(path, m)
 		default:
 			d.log.Error("disk cannot be opened, so the server runs without it; repair or replace it", "path", path, "node", m.node, "err", m.err)
 			d.setMissing(path, m)

@@ -122,7 +122,11 @@ func (t *tree) servers() {
 			}
 		}
 		c.explain(roles...)
-		c.Fix = "start it, or repair the network to it; if it is lost: " + strings.Join(ifLost, " and ")
+		condition := "if it is lost"
+		if len(s.nodes) > 0 { // A server can be down for its data directory or its etcd member alone.
+			condition = "it can rejoin with its disks even if its etcd member is damaged; only if its disks are lost too"
+		}
+		c.Fix = "start it, or repair the network to it; " + condition + ": " + strings.Join(ifLost, " and ")
 		if planned := t.take(func(p catalog.Problem) bool { return p.Code == "host-maintenance" && p.Object == host }); len(planned) > 0 {
 			c.explain(planned...)
 			c.Text, c.Fix = c.Text+" for maintenance", fmt.Sprintf(`start it when the work is done, then run "atoll host resume %s"`, host)

@@ -452,3 +452,14 @@ func TestNoRepairIsPromisedForLostData(t *testing.T) {
 		}
 	}
 }
+
+// A controller that rejoins looks like a server that is down, first with a vote and then without.
+func TestRejoiningServerKeepsItsNodes(t *testing.T) {
+	for _, edits := range [][]edit{{serverDies(3), controllerMissed(3)}, {serverDies(3)}} {
+		st := edited(servers(3), edits...)
+		before, _, advises := strings.Cut(Causes(st, Health(st).Problems, nil)[0].Fix, `"atoll node remove 3"`)
+		if !advises || !strings.Contains(before, "rejoin") || !strings.Contains(before, "only if its disks are lost") {
+			t.Errorf("the advice begins with %q", before)
+		}
+	}
+}
