@@ -195,6 +195,35 @@ func testNewerClaimKeepsTheName(t *testing.T) {
 	eventually(t, "status lists the other two", func() bool { return len(problemsWithCode(s, "name-conflict")) == 2 })
 }
 
+// No removal is in a log, and neither is the record of a medium that was never written.
+func TestRemovedMediumYieldsItsName(t *testing.T) {
+	t.Parallel()
+	virtualtest.Run(t, testRemovedMediumYieldsItsName)
+}
+
+func testRemovedMediumYieldsItsName(t *testing.T) {
+	r, ctx, ok := newRefillable(t), t.Context(), clienttest.Succeeds(t)
+	cfg := r.config(3)
+	s := r.start(cfg)
+	defer func() { mustStop(t, s) }()
+	for _, name := range []string{"app", "vm"} {
+		createWithByte(t, s, name, 1)
+	}
+	createWithByte(t, s, "golden", 2)
+	ok(s.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"golden"}}))
+	backup := backUp(t, s)
+	ok(s.control.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "golden@last", Name: "unwritten"}))
+	ok(s.control.Rename(ctx, &atollv1.RenameRequest{From: "unwritten", To: "app", Replace: true}))
+	ok(s.control.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "vm"}))
+	createWithByte(t, s, "vm/disks/root", 3)
+
+	s = r.restoreTo(s, cfg, backup)
+	wantReported(t, s, "name-conflict", `"atoll mv app-found-1 app"`, `"vm-found-1"`)
+	for name, mark := range map[string]byte{"app": 2, "app-found-1": 1, "vm/disks/root": 3, "vm-found-1": 1} {
+		wantFirstByte(t, s, name, mark)
+	}
+}
+
 func TestPurgedMediumReturnsToTheTrash(t *testing.T) {
 	t.Parallel()
 	virtualtest.Run(t, testPurgedMediumReturnsToTheTrash)

@@ -32,8 +32,18 @@ func (c *comparer) putRecord(ctx context.Context, logged catalog.Medium) (catalo
 	return rec, c.w.cat.SetSchedule(ctx, rec.ID, settings.Of(rec).Schedule)
 }
 
-// freeName renames the medium that has the name in f's record, if that record is the newer claim. No two
-// media had one name at the same time, so the other had been renamed or removed by then.
+// holderOf returns the medium that has a name, or the name of a directory above it.
+func (c *comparer) holderOf(ctx context.Context, name string) (catalog.Medium, error) {
+	for {
+		m, err := c.w.cat.MediumByName(ctx, name)
+		if name = catalog.ParentPath(name); name == "" || !errors.Is(err, atoll.ErrNotExist) {
+			return m, err
+		}
+	}
+}
+
+// freeName renames the medium that holds the name in f's record, if that record is the newer claim. No two
+// media held one name at the same time, so the other had been renamed or removed by then.
 func (c *comparer) freeName(ctx context.Context, st *catalog.State, f medium.Found, found map[atoll.MediumID]medium.Found) error {
 	newerThanBackup := func(f medium.Found) bool {
 		return f.Record != nil && st.Restored.Precedes(f.RecordGeneration, f.RecordRev)
@@ -41,7 +51,7 @@ func (c *comparer) freeName(ctx context.Context, st *catalog.State, f medium.Fou
 	if !newerThanBackup(f) || f.Record.State != catalog.MediumLive {
 		return nil
 	}
-	holder, err := c.w.cat.MediumByName(ctx, f.Record.Name)
+	holder, err := c.holderOf(ctx, f.Record.Name)
 	if errors.Is(err, atoll.ErrNotExist) || err == nil && holder.ID == f.Record.ID {
 		return nil
 	}

@@ -26,6 +26,21 @@ func (b *Backend) LogRecord(ctx context.Context, r *atollv1.LogRecordRequest) (*
 	return atPrimary(ctx, b, r, b.logRecordHere)
 }
 
+// logRename is logChange at the primary, for a new name. A removal is in no log, so a medium that takes the name of
+// one in the trash has to log that claim even if it was never written.
+func (b *Backend) logRename(ctx context.Context, rec catalog.Medium) {
+	b.logChange(ctx, rec)
+	ctx, cancel := context.WithTimeout(ctx, noteRecordTimeout)
+	defer cancel()
+	h, err := b.cat.Head(ctx, rec.ID)
+	if err != nil || h.Next > rec.Base() {
+		return
+	}
+	if _, err := b.trashed(ctx, "", rec.Name, ""); err == nil {
+		b.noteRecord(ctx, rec)
+	}
+}
+
 // logRecordHere is LogRecord at the primary. A medium that was never written keeps occupying no space, and one
 // that has a defect or a missing node stays closed. Their next write logs the record.
 func (b *Backend) logRecordHere(ctx context.Context, rec catalog.Medium, _ *atollv1.LogRecordRequest) (*atollv1.LogRecordResponse, error) {

@@ -193,7 +193,7 @@ func (b *Backend) renameHere(ctx context.Context, rec catalog.Medium, r *atollv1
 	}
 	resume()
 	resumeTarget()
-	b.logChange(ctx, moved)
+	b.logRename(ctx, moved)
 	return b.describeEntry(ctx, catalog.Entry{Path: moved.Name, Medium: &moved})
 }
 

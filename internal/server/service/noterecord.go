@@ -17,7 +17,9 @@ func (b *Backend) noteRecord(ctx context.Context, rec catalog.Medium) {
 	ctx, cancel := context.WithTimeout(ctx, noteRecordTimeout)
 	defer cancel()
 	err := b.volumes.Borrow(ctx, rec, noteRecordTimeout, func(ctx context.Context, o *mediaset.Handle) error {
-		o.Medium().NoteRecord(ctx)
+		if !o.Medium().BelowMinimum() {
+			o.Medium().NoteRecord(ctx)
+		}
 		return nil
 	})
 	if err != nil {
