@@ -263,8 +263,9 @@ func (c *Catalog) insertFound(ctx context.Context, m Medium, h Head, cond ...Cmp
 }
 
 // EndCompare says that the catalog and the nodes agree: media may be opened. The same
-// transaction records a Recovery, so that deletion stays paused.
-func (c *Catalog) EndCompare(ctx context.Context) error {
+// transaction records a Recovery, so that deletion stays paused. It returns ErrConflict if a node
+// was added after the revision searched, because that node may hold newer data.
+func (c *Catalog) EndCompare(ctx context.Context, searched int64) error {
 	ctx, done := bound(ctx)
 	defer done()
 	for range maxRaces {
@@ -276,13 +277,16 @@ func (c *Catalog) EndCompare(ctx context.Context) error {
 			c.await(ctx, got[1].Mod)
 			return nil
 		}
+		if got[2].Mod > searched {
+			return fmt.Errorf("a node was added since the search: %w", atoll.ErrConflict)
+		}
 		r, err := c.recoveryAfter(got[0], got[1], got[2])
 		if err != nil {
 			return err
 		}
 		w := c.mark()
 		res, ok, err := c.commit(ctx, w, Txn{
-			If:   []Cmp{{Key: keyRestored, Rev: got[0].Mod}, {Key: keyRecovery, Rev: got[1].Mod}},
+			If:   []Cmp{{Key: keyRestored, Rev: got[0].Mod}, {Key: keyRecovery, Rev: got[1].Mod}, {Key: keyLastNode, Rev: got[2].Mod}},
 			Then: []Op{{Key: keyRecovery, Value: encode(w, r)}, {Key: keyRestored, Delete: true}},
 			Read: []string{keyRecovery},
 		})

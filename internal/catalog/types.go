@@ -52,6 +52,8 @@ type Node struct {
 	// Older servers drop Detected, and the node's server then records it again.
 	Label    string `json:"label,omitempty"`
 	Detected string `json:"detected,omitempty"`
+	// Missed says that the node's disk is refused with ErrMissed. Older servers drop the field, and admit the disk.
+	Missed bool `json:"missed,omitempty"`
 
 	// From the node's report, which lives as long as its process's lease.
 	Up     bool       `json:"up"`

@@ -345,15 +345,16 @@ func testReconciliationThatMissedNodes(t *testing.T) {
 	wantReported(t, s, "restore-unverified", "may hold newer data")
 	wantFirstByte(t, s, "disk", 1)
 	late = r.start(lateCfg)
-	eventually(t, "status names the missed nodes", func() bool { return len(problemsWithCode(s, "restore-missed-nodes")) > 0 })
+	eventually(t, "status names the missed disks", func() bool { return len(problemsWithCode(s, "disk-diverged")) == 3 })
 	wantReported(t, s, "restore-missed-nodes", "[4 5 6]")
 	time.Sleep(virtualtest.Limit(30*time.Second, 0)) // The nodes evict what they can.
 
 	mustStop(t, old)
 	restore()
+	defer mustStop(t, r.start(oldCfg))
+	time.Sleep(virtualtest.Limit(10*time.Second, time.Second)) // This time, the old disks tell of the others.
 	late = r.start(lateCfg)
 	defer mustStop(t, late)
-	defer mustStop(t, r.start(oldCfg))
 	awaitReconciled(t, s)
 	wantFirstByte(t, s, "disk", 2)
 	if missed := s.cat.State().MissedNodes(); len(missed) > 0 {

@@ -250,6 +250,9 @@ func (d *Set) identify(ctx context.Context, k *Disk, format bool, state catalog.
 	if err := d.checkCatalogAge(ctx, k); err != nil {
 		return err
 	}
+	if err := d.checkMissed(ctx, k); err != nil {
+		return err
+	}
 	if err := d.registerOne(ctx, k, state); err != nil {
 		return err
 	}

@@ -265,6 +265,10 @@ func (d *Set) Problems(st *catalog.State, host string) (out []catalog.Problem) {
 			p.Code, p.Severity, p.Fix = "disk-diverged", catalog.SeverityCritical, divergedFix(host, path, m.node)
 			p.Text = fmt.Sprintf("disk %s on %s has newer data than the cluster, which went back in time and has continued without it", path, host)
 		}
+		if errors.Is(m.err, catalog.ErrMissed) {
+			p.Fix = missedFix(host, path, m.node)
+			p.Text = fmt.Sprintf("disk %s on %s may have newer data than the cluster, whose restored metadata was reconciled without it", path, host)
+		}
 		if n.State == catalog.NodeRemoved || moved && m.err == nil {
 			p.Severity = catalog.SeverityNote
 			p.Fix = fmt.Sprintf(`remove it from the server's settings, or add an empty disk there, on %s: "atoll node add %s"`, host, path)

@@ -81,7 +81,7 @@ func (c *comparer) compare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.w.cat.EndCompare(ctx); err != nil {
+	if err := c.w.cat.EndCompare(ctx, st.Rev); err != nil {
 		return err
 	}
 	c.w.log.Info("restored metadata reconciled with the nodes", "backup", st.Restored.Taken, "media", len(found), "nodes", len(inv.nodes))
@@ -97,7 +97,7 @@ func (c *comparer) compare(ctx context.Context) error {
 
 // gathered waits for the nodes. Every segment has copies on at least one node less than
 // asked for, so when fewer than that are missing, and have been for as long as makes a
-// node count as lost, the others hold everything.
+// node count as lost, the others hold everything. Nodes that were removed with their data count too.
 func (c *comparer) gathered(st *catalog.State, found map[atoll.MediumID]medium.Found) error {
 	var missing []atoll.NodeID
 	up := 0
@@ -123,11 +123,27 @@ func (c *comparer) gathered(st *catalog.State, found map[atoll.MediumID]medium.F
 			least = min(least, f.Record.Policy.Replicas)
 		}
 	}
-	if up > 0 && len(missing) < least-1 && c.waitedForNodes() && !anythingReverted(st) {
+	if up > 0 && len(missing)+countGivenUp(st) < least-1 && c.waitedForNodes() && !anythingReverted(st) {
 		return nil
 	}
 	slices.Sort(missing)
 	return fmt.Errorf("wait for nodes %v: %w", missing, atoll.ErrUnavailable)
+}
+
+// countGivenUp counts the removed nodes that may have held data: members of copysets, and those that the backup does not know.
+func countGivenUp(st *catalog.State) (count int) {
+	members := map[atoll.NodeID]bool{}
+	for _, set := range st.Copysets {
+		for _, id := range set.Nodes {
+			members[id] = true
+		}
+	}
+	for id, n := range st.Nodes {
+		if n.State == catalog.NodeRemoved && (members[id] || n.Disk.IsZero()) {
+			count++
+		}
+	}
+	return count
 }
 
 // answers reports whether a node can be asked for its segments.

@@ -68,6 +68,35 @@ func TestSecondRestoreWaitsForNodesAgain(t *testing.T) {
 	})
 }
 
+// A write needs two of three replicas, so an absent node may have the only one beside a node that was given up.
+func TestRemovedNodeCountsAsMissing(t *testing.T) {
+	withLossCluster(t, func(t *testing.T, c lossCluster) {
+		comparer := comparer{w: &Worker{cat: c.owner.Catalog}, began: time.Now().Add(-time.Hour)}
+		comparer.w.opts.RepairFrom = time.Minute
+		disk := atoll.UUID{1}
+		for name, test := range map[string]struct {
+			third catalog.Node
+			set   []atoll.NodeID
+			want  error
+		}{
+			"up":                  {catalog.Node{Disk: disk, Up: true}, []atoll.NodeID{1, 2, 3}, nil},
+			"lost":                {catalog.Node{Disk: disk, State: catalog.NodeRemoved}, []atoll.NodeID{1, 2, 3}, atoll.ErrUnavailable},
+			"lost and never seen": {catalog.Node{State: catalog.NodeRemoved}, []atoll.NodeID{1, 2}, atoll.ErrUnavailable},
+			"drained long ago":    {catalog.Node{Disk: disk, State: catalog.NodeRemoved}, []atoll.NodeID{1, 2}, nil},
+		} {
+			test.third.ID = 3
+			st := &catalog.State{
+				Nodes:    map[atoll.NodeID]catalog.Node{1: {ID: 1, Disk: disk, Up: true}, 2: {ID: 2, Disk: disk}, 3: test.third},
+				Copysets: map[atoll.CopysetID]catalog.Copyset{1: {ID: 1, Nodes: test.set}},
+				Copies:   map[int]bool{3: true},
+			}
+			if err := comparer.gathered(st, nil); !errors.Is(err, test.want) {
+				t.Errorf("node 2 is down, and node 3 is %s: %v, want %v", name, err, test.want)
+			}
+		}
+	})
+}
+
 // Older releases could crash before their first note.
 func TestAdoptWithoutRecord(t *testing.T) {
 	withLossCluster(t, func(t *testing.T, c lossCluster) {

@@ -232,7 +232,7 @@ func (t *tree) missingDisk(n catalog.Node) *Cause {
 	i := slices.IndexFunc(t.rest, func(p catalog.Problem) bool {
 		path, here := strings.CutPrefix(p.Object, n.Host+":")
 		itsDisk := here && (path == n.Path || n.Path == "")
-		return p.Code == "disk-missing" && p.Severity != note && itsDisk
+		return hasCode("disk-missing", "disk-diverged")(p) && p.Severity != note && itsDisk
 	})
 	if i < 0 {
 		return nil

@@ -134,6 +134,8 @@ func TestCauses(t *testing.T) {
 		{"two dead servers", []edit{serverDies(2), serverDies(3), reports(1, failedMedium)},
 			"critical server h2 is down [no-writes medium-failed node-down replicas-missing]; degraded server h3 is down [node-down]"},
 		{"a dead disk", []edit{diskDies(3), diskMissed(3)}, "degraded disk /mnt/a is missing [node-down too-few-nodes replicas-missing]"},
+		{"a refused disk", []edit{diskDies(3), reports(3, catalog.Problem{Code: "disk-diverged", Severity: critical, Object: "h3:/mnt/a", Text: "it is newer", Fix: "choose"})},
+			"critical it is newer [node-down too-few-nodes replicas-missing]"},
 		{"a dead disk that is not reported yet", []edit{diskDies(3)}, "degraded node 3 (disk /mnt/a on h3) is down [too-few-nodes replicas-missing]"},
 		{"a dead disk, and a medium with a fault of its own", []edit{diskDies(3), diskMissed(3), reports(1, failedMedium)},
 			"critical m cannot be used []; degraded disk /mnt/a is missing [node-down too-few-nodes replicas-missing]"},

@@ -17,7 +17,7 @@ func RecoveryProblems(st *catalog.State) []catalog.Problem {
 	h := &judge{st: st}
 	if missed := st.MissedNodes(); len(missed) > 0 {
 		h.add(degraded, "restore-missed-nodes",
-			`stop the clients; if nothing was written since the restore, repeat it with all servers running; "atoll cluster resume" accepts the media as they are`,
+			`stop the clients; if nothing was written since the restore, stop all servers and repeat it; "atoll cluster resume" accepts the media as they are`,
 			"media may have older contents: the restored metadata was reconciled without %s %v, which it did not know", plural(len(missed), "node", "nodes"), missed)
 	}
 	h.add(note, "deletion-paused", `check the rules, schedules and lifecycle rules, then run "atoll cluster resume"`,
