@@ -52,6 +52,8 @@ type Node struct {
 	// Older servers drop Detected, and the node's server then records it again.
 	Label    string `json:"label,omitempty"`
 	Detected string `json:"detected,omitempty"`
+	// Missed says that the node's disk is refused with ErrMissed. Older servers drop the field, and admit the disk.
+	Missed bool `json:"missed,omitempty"`
 
 	// From the node's report, which lives as long as its process's lease.
 	Up     bool       `json:"up"`
@@ -93,7 +95,6 @@ type NodeReport struct {
 
 // Lack describes the media of which a node lacks replicas, by the first of them.
 type Lack struct {
-	Media  int    `json:"media"`
 	Medium string `json:"medium"`        // Medium is the name, or else the ID.
 	Err    string `json:"err,omitempty"` // Err is empty until an attempt to copy has failed.
 }

@@ -134,6 +134,8 @@ func TestCauses(t *testing.T) {
 		{"two dead servers", []edit{serverDies(2), serverDies(3), reports(1, failedMedium)},
 			"critical server h2 is down [no-writes medium-failed node-down replicas-missing]; degraded server h3 is down [node-down]"},
 		{"a dead disk", []edit{diskDies(3), diskMissed(3)}, "degraded disk /mnt/a is missing [node-down too-few-nodes replicas-missing]"},
+		{"a refused disk", []edit{diskDies(3), reports(3, catalog.Problem{Code: "disk-diverged", Severity: critical, Object: "h3:/mnt/a", Text: "it is newer", Fix: "choose"})},
+			"critical it is newer [node-down too-few-nodes replicas-missing]"},
 		{"a dead disk that is not reported yet", []edit{diskDies(3)}, "degraded node 3 (disk /mnt/a on h3) is down [too-few-nodes replicas-missing]"},
 		{"a dead disk, and a medium with a fault of its own", []edit{diskDies(3), diskMissed(3), reports(1, failedMedium)},
 			"critical m cannot be used []; degraded disk /mnt/a is missing [node-down too-few-nodes replicas-missing]"},
@@ -449,6 +451,17 @@ func TestNoRepairIsPromisedForLostData(t *testing.T) {
 			if strings.Contains(text, "repair is automatic") != (id < 3) {
 				t.Errorf("without %v nodes: %s", id, text)
 			}
+		}
+	}
+}
+
+// A controller that rejoins looks like a server that is down, first with a vote and then without.
+func TestRejoiningServerKeepsItsNodes(t *testing.T) {
+	for _, edits := range [][]edit{{serverDies(3), controllerMissed(3)}, {serverDies(3)}} {
+		st := edited(servers(3), edits...)
+		before, _, advises := strings.Cut(Causes(st, Health(st).Problems, nil)[0].Fix, `"atoll node remove 3"`)
+		if !advises || !strings.Contains(before, "rejoin") || !strings.Contains(before, "only if its disks are lost") {
+			t.Errorf("the advice begins with %q", before)
 		}
 	}
 }
