@@ -5,8 +5,10 @@ x-server: &server
   image: ${ATOLL_IMAGE:-localhost/atoll:mine}
   restart: unless-stopped
   stop_grace_period: 1m # A server hands its media over before it stops.
+  mem_limit: 1280m # Keep this at 1.25 times ATOLL_MEMORY.
   secrets: [peer-secret]
   environment:
+    ATOLL_MEMORY: 1G
     ATOLL_PEERS: atoll1:7400,atoll2:7400,atoll3:7400
     ATOLL_PEER_SECRET_FILE: /run/secrets/peer-secret
     ATOLL_DATA: /atoll/server

@@ -91,3 +91,26 @@ func TestChartRendersTheSameWithGivenSecrets(t *testing.T) {
 		}
 	}
 }
+
+// The servers' memory limit follows their budget, wherever that is set, unless the operator sets one.
+func TestChartLimitsMemory(t *testing.T) {
+	tiertest.Extended(t)
+	const request, setting = "server.resources.requests.memory=", "server.settings.memory="
+	for values, limits := range map[string]string{
+		"server.s3=false":                    `{"memory":"2560Mi"}`,
+		request + "16Gi":                     `{"memory":"20480Mi"}`,
+		request + "4G":                       `{"memory":"4769Mi"}`,
+		request + "4294967296":               `{"memory":"5120Mi"}`,
+		request + "128Mi":                    `{"memory":"400Mi"}`,
+		setting + "8G":                       `{"memory":"10240Mi"}`,
+		setting + "1.5 TiB":                  `{"memory":"1966080Mi"}`,
+		setting + "4GB":                      `{"memory":"4769Mi"}`,
+		setting + "1G":                       `{"memory":"2048Mi"}`,
+		"server.resources.limits.cpu=2":      `{"cpu":2,"memory":"2560Mi"}`,
+		"server.resources.limits.memory=9Gi": `{"memory":"9Gi"}`,
+	} {
+		if want := `resources: {"limits":` + limits + `,"requests":{"cpu":"500m",`; !strings.Contains(render(t, values), want) {
+			t.Errorf("with %s, the manifests lack %s", values, want)
+		}
+	}
+}

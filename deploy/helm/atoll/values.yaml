@@ -29,7 +29,7 @@ server:
     count: 3
     size: 100Gi
 
-  # The memory request is also the server's setting "memory".
+  # The memory request is also the server's setting "memory". Without limits.memory, the limit is 1.25 times that setting.
   resources:
     requests: {cpu: 500m, memory: 2Gi}
   # Serves S3 with TLS on port 9000 of each server and of their Service, whose names it adds to "shared-name".

@@ -34,6 +34,33 @@ securityContext:
 {{- len $s.nodes | default $s.claims.count }}
 {{- end }}
 
+{{/* The bytes of .size, or 0 if it is no size. In the units that match .decimal, K is 1000. */}}
+{{- define "atoll.bytes" -}}
+{{- $size := toString .size | nospace | lower }}
+{{- $number := regexFind "^[0-9.]+(e[+]?[0-9]+)?" $size }}
+{{- $unit := trimPrefix $number $size }}
+{{- $bytes := float64 $number }}
+{{- range until (get (dict "k" 1 "m" 2 "g" 3 "t" 4 "p" 5) (trunc 1 $unit) | int) }}
+{{- $bytes = mulf $bytes (ternary 1000 1024 (regexMatch $.decimal $unit)) }}
+{{- end }}
+{{- int64 $bytes }}
+{{- end }}
+
+{{/* The server's resources. Unless they have a memory limit, it is 1.25 times the budget, and no less than the request. */}}
+{{- define "atoll.serverResources" -}}
+{{- $resources := deepCopy .resources }}
+{{- $limits := $resources.limits | default dict }}
+{{- if not $limits.memory }}
+{{- $request := include "atoll.bytes" (dict "size" $resources.requests.memory "decimal" "^.$") }}
+{{- $budget := include "atoll.bytes" (dict "size" (get (.settings | default dict) "memory" | default $request) "decimal" "^.b$") }}
+{{- /* A server needs 320 MiB even with a smaller budget. */}}
+{{- $budgetMiB := divf $budget 1048576 | ceil | maxf 320 }}
+{{- $mib := maxf (divf $request 1048576) (mulf $budgetMiB 1.25) | ceil | int64 }}
+{{- $_ := set $resources "limits" (set $limits "memory" (printf "%dMi" $mib)) }}
+{{- end }}
+{{- toJson $resources }}
+{{- end }}
+
 {{/* Names are complete, because the processes that serve mounts have no DNS search list. */}}
 {{- define "atoll.domain" -}}
 {{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}

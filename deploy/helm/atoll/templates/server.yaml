@@ -143,7 +143,7 @@ spec:
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
-          resources: {{ toJson $s.resources }}
+          resources: {{ include "atoll.serverResources" $s }}
           volumeMounts:
             {{- range $claims }}
             - {name: {{ . }}, mountPath: /atoll/{{ . }}}
