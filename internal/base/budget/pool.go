@@ -30,6 +30,7 @@ type Pool struct {
 	grew           chan struct{}
 
 	other     atomic.Int64 // other is the number of bytes that no share counts.
+	helpers   atomic.Int64 // helpers is the number of bytes that helper processes use.
 	exhausted atomic.Bool
 	injected  atomic.Bool
 	refusals  atomic.Int64
@@ -77,6 +78,15 @@ func (p *Pool) Admit() error {
 	return fmt.Errorf("open media and connections use all of the server's %d MiB of memory; close some, or raise --memory: %w", p.memory>>20, atoll.ErrUnavailable)
 }
 
+// CountHelper takes the memory of a helper process from the budget, until the returned function is called.
+func (p *Pool) CountHelper(bytes int64) (release func()) {
+	if p == nil {
+		return func() {}
+	}
+	p.helpers.Add(bytes)
+	return func() { p.helpers.Add(-bytes) }
+}
+
 // InjectExhaustion makes Admit fail regardless of memory use while on is true. It is for fault tests.
 func (p *Pool) InjectExhaustion(on bool) { p.injected.Store(on) }
 
@@ -96,7 +106,7 @@ func (p *Pool) Run(ctx context.Context) {
 		if !p.overSince.IsZero() {
 			proc.collect() // An idle process would not notice for minutes that memory was freed.
 		}
-		timer.Reset(p.balance(proc.measure()))
+		timer.Reset(p.balance(proc.measure(p.helpers.Load())))
 	}
 }
 
@@ -104,7 +114,7 @@ func (p *Pool) Run(ctx context.Context) {
 type usage struct {
 	live    int64  // live is the size of the heap and stacks, as of the last collection.
 	cycle   uint64 // cycle is the number of that collection.
-	offHeap int64  // offHeap is the memory resident beside the heap and the huge pages.
+	offHeap int64  // offHeap is the memory resident beside the heap and the huge pages, and in helper processes.
 }
 
 // balance resizes the caches, and returns when to do so again.

@@ -2,6 +2,7 @@ package budget
 
 import (
 	"errors"
+	"runtime/debug"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -101,6 +102,19 @@ func TestShort(t *testing.T) {
 		if p.Short() != want || p.MaxMedia() != 504 {
 			t.Errorf("with %d MiB outside the shares: short is %t, and %d media may be open", other/mib, p.Short(), p.MaxMedia())
 		}
+	}
+}
+
+func TestHelpersAreCounted(t *testing.T) {
+	p := New(1 << 30)
+	release := p.CountHelper(100 * mib)
+	proc := newProcess(p.memory)
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	if u := proc.measure(p.helpers.Load()); u.offHeap < 100*mib || proc.limit > proc.heap-100*mib {
+		t.Errorf("%d MiB are outside the heap, which may have %d of %d", u.offHeap/mib, proc.limit/mib, proc.heap/mib)
+	}
+	if release(); p.helpers.Load() != 0 {
+		t.Errorf("%d bytes are still counted", p.helpers.Load())
 	}
 }
 

@@ -35,13 +35,14 @@ func newProcess(memory int64) *process {
 }
 
 // measure returns the current usage. It lowers the heap's limit by the memory resident outside the heap:
-// buffers shared with NBD clients and, in builds with cgo, Pebble's caches and memtables.
-func (p *process) measure() usage {
+// that of helper processes, the journals of mounts, buffers shared with NBD clients and, in builds with cgo,
+// Pebble's caches and memtables.
+func (p *process) measure(helpers int64) usage {
 	metrics.Read(p.samples)
 	value := func(i int) int64 { return int64(p.samples[i].Value.Uint64()) }
-	u := usage{live: value(0) + value(1), cycle: uint64(value(2))}
+	u := usage{live: value(0) + value(1), cycle: uint64(value(2)), offHeap: helpers}
 	if !atoll.Invariants { // The race detector's memory does not count against the budget.
-		u.offHeap = max(unreclaimable()-(value(3)-value(4))-p.huge, 0)
+		u.offHeap += max(unreclaimable()-(value(3)-value(4))-p.huge, 0)
 	}
 	limit := max(p.heap-u.offHeap, p.heap/2)
 	if d := limit - p.limit; d > p.heap/64 || -d > p.heap/64 {

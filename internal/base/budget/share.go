@@ -79,6 +79,9 @@ func (s *Share) Used() int64 {
 	return s.used.Load()
 }
 
+// Users returns how many parts the share has.
+func (s *Share) Users() int64 { return s.users.Load() }
+
 // SetCache gives a cache's share to c, which the pool resizes from then on.
 func (s *Share) SetCache(c Cache) {
 	s.mu.Lock()

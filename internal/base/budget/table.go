@@ -30,6 +30,7 @@ const (
 	Imports        Name = "imports"
 	Copies         Name = "copies"
 	Forwarding     Name = "forwarding"
+	Journals       Name = "journals"
 )
 
 type kind int
@@ -75,6 +76,8 @@ func table() []row {
 		{Copies, cache, 10},        // This covers what was read from open copies in stores.
 		// Forwarding covers batches that pass between replicas. Nothing waits for it: their senders go around a refusal.
 		{Forwarding, cache, 12},
+		// Journals covers the journals of mounts. They shrink at their checkpoints, for which their writers wait.
+		{Journals, cache, 25},
 		// Imports covers the records that imports sort. They are written out only as more arrive, so the limit is
 		// what requests and buffers always leave.
 		{Imports, cache, 12},

@@ -15,6 +15,8 @@ const (
 	// busyBytes is the traffic between two checkpoints at which the journal keeps its memory, which is slow to
 	// allocate.
 	busyBytes = 4 << 20
+	// stallAfter is how long a checkpoint waits for running changes before later ones stop waiting for it.
+	stallAfter = 2 * time.Second
 )
 
 // checkpointer asks the primary for a checkpoint. It returns a nil ticket if the mount cannot be
@@ -30,8 +32,13 @@ func (m *Mount) startCheckpoints(ask checkpointer) {
 	}
 	m.wg.Go(func() {
 		defer close(stopped)
+		defer j.rest()
 		for first := true; j.active(); first = false {
-			err := j.checkpoint(ask, stop)
+			err := j.checkpoint(func(dirty bool) (*ticket, error) {
+				j.pace(true)
+				return ask(dirty)
+			}, stop)
+			j.pace(err == nil)
 			if errors.Is(err, atoll.ErrUnsupported) {
 				j.header.off.Store(1)
 			}
@@ -53,6 +60,17 @@ func (m *Mount) startCheckpoints(ask checkpointer) {
 	})
 }
 
+// rest is called when checkpoints have stopped. It ends all waiting for them, and frees the unused memory.
+func (j *journal) rest() {
+	if j == nil {
+		return
+	}
+	j.pace(false)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.trim(0)
+}
+
 // awaitCheckpoint gives a mount time for its first checkpoint, before which a crash would end it.
 func (m *Mount) awaitCheckpoint() {
 	if m.journal.active() {
@@ -68,10 +86,14 @@ func (m *Mount) awaitCheckpoint() {
 // gives their memory back.
 func (j *journal) checkpoint(ask checkpointer, stop <-chan struct{}) error {
 	j.mu.Lock()
-	head, entries, serial := j.header.head.Load(), j.entries, j.serial
+	head, entries, bytes, serial := j.header.head.Load(), j.entries, j.bytes, j.serial
 	dirty := serial != j.covered || j.header.gap.Load() != 0
 	j.mu.Unlock()
+	begun := time.Now()
 	for backoff := retry.NewBackoff(100*time.Microsecond, 100*time.Millisecond); j.running(serial); {
+		if time.Since(begun) >= stallAfter {
+			j.pace(false)
+		}
 		select {
 		case <-stop:
 			return atoll.ErrClosed
@@ -85,13 +107,12 @@ func (j *journal) checkpoint(ask checkpointer, stop <-chan struct{}) error {
 	j.setState(journalState{t, head})
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	idle := j.tail == j.header.head.Load()
-	if idle && j.resident {
-		j.free(ringAt, ringAt+ringBytes)
-	} else if from, to := j.tail%ringBytes, head%ringBytes; j.header.head.Load()-j.tail < busyBytes {
-		j.free(ringAt+from/freeUnit*freeUnit, ringAt+to)
+	keep := j.limit()
+	if j.bytes < min(busyBytes, keep/4) {
+		keep = 0
 	}
-	j.tail, j.entries, j.covered, j.resident = head, j.entries-entries, serial, !idle
+	j.tail, j.entries, j.bytes, j.covered = head, j.entries-entries, j.bytes-bytes, serial
+	j.trim(keep)
 	if j.gapSerial <= serial {
 		j.header.gap.Store(0)
 	}
@@ -121,14 +142,14 @@ func (j *journal) clear(parked *ticket) {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.tail, j.entries, j.covered = j.header.head.Load(), 0, j.serial
+	j.tail, j.entries, j.bytes, j.covered = j.header.head.Load(), 0, 0, j.serial
 	state := journalState{Tail: j.tail}
 	if parked.Fallback != nil {
 		state.Ticket = &ticket{Format: parked.Format, Root: parked.Root, Init: parked.Init, DirectMaps: parked.DirectMaps, Checkpoint: parked.Fallback}
 	}
 	j.setState(state)
 	j.header.gap.Store(0)
-	j.free(ringAt, ringAt+ringBytes)
+	j.trim(0)
 	clear(j.open)
 }
 

@@ -97,7 +97,7 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	}
 	m := newMount(dir, newDevice(e, farMessage), o)
 	m.tune()
-	m.journal = newJournal()
+	m.journal = newJournal(o.Memory)
 	if o.Exclusive {
 		m.mirror = newMirror(dir)
 	}

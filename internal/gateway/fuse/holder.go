@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -33,6 +34,9 @@ const (
 	holderState   // This file contains a heldState in JSON.
 	holderJournal // This is a placeholder if there is no journal.
 )
+
+// HolderBytes is about how much memory a holder has that it does not share with its server.
+const HolderBytes = 8 << 20
 
 const (
 	// holderWait bounds a step of the exchange with a holder.
@@ -189,9 +193,10 @@ func handOver() bool {
 
 // TakeHeld takes the mount on a directory from the holder at a socket's path, and removes the
 // socket. It returns ErrNotExist if there is no holder. The Kernel is nil except in a simulation.
-func TakeHeld(k Kernel, socket, dir string) (*Paused, error) {
+// The journal draws on memory, as with Options.Memory.
+func TakeHeld(k Kernel, memory *budget.Share, socket, dir string) (*Paused, error) {
 	if k != nil {
-		return takeSimulated(k, dir)
+		return takeSimulated(k, memory, dir)
 	}
 	conn, err := net.DialTimeout("unix", socket, holderWait)
 	_ = os.Remove(socket) // The socket may not exist.
@@ -212,20 +217,20 @@ func TakeHeld(k Kernel, socket, dir string) (*Paused, error) {
 	_, _ = io.Copy(io.Discard, conn) // The holder must close the device, or it would keep the mount alive if we crashed.
 	state := os.NewFile(uintptr(fds[2]), "state")
 	defer state.Close()
-	return inherit(dir, endpoint{fd: fds[0]}, fds[1], state, fds[3])
+	return inherit(dir, endpoint{fd: fds[0]}, fds[1], state, fds[3], memory)
 }
 
-func takeSimulated(k Kernel, dir string) (*Paused, error) {
+func takeSimulated(k Kernel, memory *budget.Share, dir string) (*Paused, error) {
 	c, state, journal := k.TakeHeld(dir)
 	if c == nil {
 		return nil, atoll.ErrNotExist
 	}
 	locks, _ := (*mirror)(nil).stash() // After an error, a mount with the lease is not resumed.
-	return inherit(dir, endpoint{fd: -1, simulated: c}, locks, bytes.NewReader(state), journal)
+	return inherit(dir, endpoint{fd: -1, simulated: c}, locks, bytes.NewReader(state), journal, memory)
 }
 
 // inherit returns the mount that a holder has sent. It takes over the descriptors.
-func inherit(dir string, dev endpoint, locks int, state io.ReaderAt, journal int) (*Paused, error) {
+func inherit(dir string, dev endpoint, locks int, state io.ReaderAt, journal int, memory *budget.Share) (*Paused, error) {
 	s, err := readHeldState(state)
 	if err == nil && s.Dir != dir {
 		err = fmt.Errorf("it has the one on %s: %w", s.Dir, atoll.ErrInvalid)
@@ -233,6 +238,8 @@ func inherit(dir string, dev endpoint, locks int, state io.ReaderAt, journal int
 	j, jerr := openJournal(journal)
 	if jerr != nil {
 		closeAll([]int{journal})
+	} else {
+		j.takeOver(memory)
 	}
 	if err == nil && (s.Ticket == nil || s.Ticket.Checkpoint != nil) {
 		s.Ticket, s.Until = j.replayable(), time.Now().Add(fs.MaxPause)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -24,8 +25,8 @@ import (
 // any two stores, so each record is published by one atomic store. It has no checksums, since it
 // never leaves the machine's memory.
 //
-// No request waits for the journal. One that does not fit, or could not be repeated, leaves a gap, and
-// a crash ends the mount until a checkpoint has covered that.
+// A request that finds no space (backpressure.go), or could not be repeated, leaves a gap, and a crash ends
+// the mount until a checkpoint has covered that.
 
 const (
 	journalMagic = 0x01_6e726a_6c6f7461 // The bytes are "atoljrn" and the version.
@@ -41,7 +42,7 @@ const (
 	ringAt       = holdsAt + maxHolds*16
 	journalBytes = ringAt + ringBytes
 
-	// A checkpoint is due early at so many bytes or requests.
+	// A checkpoint is due early at so many bytes or requests, or at half of the journal's limit.
 	checkpointBytes    = ringBytes / 4
 	checkpointRequests = fs.MaxJournal / 2
 )
@@ -64,7 +65,7 @@ type journalState struct {
 // holdRecord is an upper bound on the kernel's lookup count of a node.
 type holdRecord struct{ node, count atomic.Uint64 }
 
-// entry precedes a request in the ring. An entry that only pads the end of the ring uses just the first 8 bytes.
+// entry precedes a request in the ring. A padding entry, which only leads to the next, uses just the first 8 bytes.
 type entry struct {
 	size       uint32 // size is the distance to the next entry.
 	state      atomic.Uint32
@@ -128,11 +129,18 @@ type journal struct {
 	serial    uint64 // serial is the number of the last change.
 	gapSerial uint64 // gapSerial is the last change that is missing.
 	covered   uint64 // covered is the last change that a checkpoint has made durable.
-	resident  bool   // If set, the ring may occupy memory outside its entries.
+	bytes     int64  // bytes is the size of the entries from tail on.
+	closed    bool
+
+	chunks   [ringBytes / chunkBytes]chunk
+	resident int64 // resident is the size of the resident chunks.
+	memory   *budget.Share
+	part     *budget.Part  // part is nil while the share does not count the journal.
+	progress chan struct{} // Changes wait for progress to be closed. It is nil while they are not to wait.
 }
 
-// newJournal returns an empty journal, or nil if there is no memory for it.
-func newJournal() *journal {
+// newJournal returns an empty journal, or nil if there is no memory for it. The share is nil outside a server.
+func newJournal(memory *budget.Share) *journal {
 	fd, err := unix.MemfdCreate("atoll-journal", unix.MFD_CLOEXEC)
 	if err != nil {
 		return nil
@@ -145,6 +153,8 @@ func newJournal() *journal {
 	}
 	if j == nil {
 		closeAll([]int{fd})
+	} else if memory != nil {
+		j.memory = memory
 	}
 	return j
 }
@@ -161,7 +171,7 @@ func openJournal(fd int) (*journal, error) {
 	}
 	j := &journal{
 		fd: fd, mem: mem, header: (*journalHeader)(unsafe.Pointer(&mem[0])), due: make(chan struct{}, 1),
-		open: map[uint64]openRequest{}, slots: map[uint64]uint32{}, resident: true,
+		open: map[uint64]openRequest{}, slots: map[uint64]uint32{}, memory: budget.NewShare(budget.Journals, clientShare),
 	}
 	runtime.AddCleanup(j, func(mem []byte) { _ = unix.Munmap(mem) }, mem) // Answers may come after close.
 	if j.header.magic != journalMagic {
@@ -175,9 +185,7 @@ func openJournal(fd int) (*journal, error) {
 		}
 	}
 	j.tail = j.state().Tail
-	for range j.all() {
-		j.entries++
-	}
+	j.scan()
 	return j, nil
 }
 
@@ -187,6 +195,10 @@ func (j *journal) close(keep bool) {
 		return
 	}
 	j.stopStandby()
+	j.mu.Lock()
+	j.closed = true
+	j.setResident(j.resident)
+	j.mu.Unlock()
 	if !keep {
 		j.free(statesAt, journalBytes)
 	}
@@ -263,41 +275,27 @@ func (j *journal) all() iter.Seq2[uint64, *entry] {
 
 // reserve returns an unused entry for a request, or nil if the journal is full. mu is held.
 func (j *journal) reserve(requestLen int) *entry {
-	size, head := (uint64(unsafe.Sizeof(entry{}))+uint64(requestLen)+7)&^7, j.header.head.Load()
-	fill := ringBytes - head%ringBytes
-	if fill >= size {
-		fill = 0
+	if j.entries >= checkpointRequests || j.bytes >= min(checkpointBytes, j.limit()/2) {
+		j.requestCheckpoint()
 	}
-	if j.entries >= checkpointRequests || head-j.tail >= checkpointBytes {
-		select {
-		case j.due <- struct{}{}:
-		default:
-		}
-	}
-	if j.entries >= fs.MaxJournal-1 || head+fill+size-j.tail > ringBytes {
+	size := entrySize(requestLen)
+	at, ok := j.find(size, !j.memory.Overrun())
+	if !ok {
 		return nil
 	}
-	if e := j.entryAt(head); fill > 0 {
-		e.size = uint32(fill)
-		e.state.Store(entryUnused)
+	if head := j.header.head.Load(); at != head {
+		j.occupy(head, paddingBytes)
+		padding := j.entryAt(head)
+		padding.size = uint32(at - head)
+		padding.state.Store(entryUnused)
 	}
-	e := j.entryAt(head + fill)
+	j.occupy(at, size)
+	e := j.entryAt(at)
 	e.size, e.requestLen = uint32(size), uint32(requestLen)
 	e.state.Store(entryUnused)
-	j.header.head.Store(head + fill + size)
-	j.entries++
+	j.header.head.Store(at + size)
+	j.entries, j.bytes = j.entries+1, j.bytes+int64(size)
 	return e
-}
-
-// prefault has the system provide the ring's pages up to the next boundary, if an entry reaches one.
-// That is quicker than a fault for each.
-func (j *journal) prefault(e *entry) {
-	const step = 256 << 10
-	from := int(uintptr(unsafe.Pointer(e)) - uintptr(unsafe.Pointer(&j.mem[0])))
-	if to := from + int(e.size); from/step != to/step {
-		// This is only a hint.
-		_ = unix.Madvise(j.mem[from/freeUnit*freeUnit:min((to/step+1)*step, journalBytes)], unix.MADV_POPULATE_WRITE)
-	}
 }
 
 // miss notes that a change is not in the journal. mu is held.
@@ -307,7 +305,7 @@ func (j *journal) miss() {
 	j.header.gap.Store(1)
 }
 
-// asked records a request of the kernel, before anybody acts on it.
+// asked records a request of the kernel, before anybody acts on it. A change may wait for space.
 func (j *journal) asked(p []byte) {
 	op := opcode(p)
 	kind := kindOf(op, p)
@@ -320,7 +318,12 @@ func (j *journal) asked(p []byte) {
 	} else if kind == kindLocking {
 		r.lock = slices.Clone(p)
 	}
-	j.mu.Lock()
+	// A notice may wait for the writeback of mapped pages, which also must not fall behind a notice's result (pages.go).
+	if (kind == kindNaming || kind == kindChanging) && !isWriteback(p) {
+		j.lockWithSpace(len(p))
+	} else {
+		j.mu.Lock()
+	}
 	switch kind {
 	case kindForgetting:
 		j.forget(p)

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -57,6 +58,8 @@ type Options struct {
 	// Replicas is for Relay, and Locations for Serve. Unless both are set, all data pass through Serve.
 	Replicas  *Replicas
 	Locations *Locations
+	// Memory is the share of the server's journals. Without it, the journal of a new mount has a fixed limit.
+	Memory *budget.Share
 	// Kernel is nil except in a simulation.
 	Kernel Kernel
 
@@ -149,7 +152,7 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 		m.mirror = nil
 	}
 	m.dev.write(answer, nil)
-	m.journal = newJournal()
+	m.journal = newJournal(o.Memory)
 	m.serve(s, &ticket{Lease: !s.raw.asks})
 	askOnce(dir)
 	m.tune() // INIT has lowered the read-ahead

@@ -2,7 +2,6 @@ package fuse
 
 import (
 	"sync"
-	"unsafe"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -57,8 +56,7 @@ func (p *pageCache) cached(node uint64) {
 
 // arrived is called with each request, in the kernel's order, and the function that it returns after the answer.
 func (p *pageCache) arrived(request []byte) (answered func()) {
-	isWrite := opcode(request) == opWrite && len(request) >= writeHeaders
-	if p == nil || !isWrite || (*gofuse.WriteIn)(unsafe.Pointer(&request[0])).WriteFlags&gofuse.WRITE_CACHE == 0 {
+	if p == nil || !isWriteback(request) {
 		return func() {}
 	}
 	write := &invalidation{done: make(chan struct{})}

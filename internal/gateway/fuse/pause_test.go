@@ -313,7 +313,7 @@ func TestHolderGivesUp(t *testing.T) {
 		t.Errorf("a directory is made: %v", err)
 	}
 	no(t, holder.Wait())
-	if _, err := TakeHeld(nil, socket, m.Dir()); !errors.Is(err, atoll.ErrNotExist) {
+	if _, err := TakeHeld(nil, nil, socket, m.Dir()); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("taken from a holder that is gone: %v", err)
 	}
 }

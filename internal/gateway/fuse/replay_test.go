@@ -374,7 +374,7 @@ func TestCopiesOutliveTheirSource(t *testing.T) {
 
 // A mount without the lease is recovered after a write that was refused in part.
 func TestReplayOfFailedWrites(t *testing.T) {
-	j, nowhere := newJournal(), newDevice(endpoint{fd: -1}, 0)
+	j, nowhere := newJournal(nil), newDevice(endpoint{fd: -1}, 0)
 	defer j.close(false)
 	no(t, j.checkpoint(func(bool) (*ticket, error) { return &ticket{Checkpoint: &fs.Checkpoint{Session: 1, Token: 1}}, nil }, nil))
 	for id, answer := range map[uint64][]byte{2: replyTo(2, unix.ENOSPC, nil), 4: replyTo(4, 0, binary.NativeEndian.AppendUint64(nil, 3))} {
@@ -434,7 +434,7 @@ func (*unreachablePrimary) finish(map[uint64]uint64) ([]uint64, error) {
 
 // Programs do not wait for a day if the replay fails at every primary.
 func TestBrokenReplaysAreNoOutage(t *testing.T) {
-	j, from := newJournal(), &ticket{Checkpoint: &fs.Checkpoint{Session: 1, Token: 1}}
+	j, from := newJournal(nil), &ticket{Checkpoint: &fs.Checkpoint{Session: 1, Token: 1}}
 	defer j.close(false)
 	no(t, j.checkpoint(func(bool) (*ticket, error) { return from, nil }, nil))
 	p := &Paused{ticket: from, journal: j, since: time.Now()}
@@ -450,7 +450,7 @@ func TestBrokenReplaysAreNoOutage(t *testing.T) {
 // A journal is of no use from a change that it lacks until a checkpoint has covered that.
 func TestJournalGaps(t *testing.T) {
 	tiertest.Standard(t)
-	j, nowhere := newJournal(), newDevice(endpoint{fd: -1}, 0)
+	j, nowhere := newJournal(nil), newDevice(endpoint{fd: -1}, 0)
 	defer j.close(false)
 	ask := func(bool) (*ticket, error) {
 		return &ticket{Lease: true, Checkpoint: &fs.Checkpoint{Session: 1, Token: 1}}, nil

@@ -76,6 +76,12 @@ func overwrites(p []byte) bool {
 	return op == opFallocate || op == opCopyRange || writesAtOffset
 }
 
+// isWriteback reports whether a request writes mapped pages back.
+func isWriteback(p []byte) bool {
+	isWrite := opcode(p) == opWrite && len(p) >= writeHeaders
+	return isWrite && (*gofuse.WriteIn)(unsafe.Pointer(&p[0])).WriteFlags&gofuse.WRITE_CACHE != 0
+}
+
 // asUnlock turns a refused request of flock(2) into the unlock that it amounts to, and reports whether it was one.
 func asUnlock(p []byte, errno unix.Errno) bool {
 	locks, refused := opcode(p) == opSetLock || opcode(p) == opWaitLock, errno == unix.EAGAIN || errno == unix.EINTR

@@ -57,7 +57,7 @@ func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote, p
 		return nil, fmt.Errorf("mount %s from server %s: %w", m.Name, n.Process.Host, err)
 	}
 	o := fuse.Options{Name: m.Name, ReadOnly: r.ReadOnly || strings.Contains(m.Name, "@"), Flags: r.flags(), Exclusive: q.Exclusive, Kernel: f.opts.Kernel, Log: f.log}
-	o.Replicas = f.replicas(n, q.Handle)
+	o.Replicas, o.Memory = f.replicas(n, q.Handle), f.journals()
 	var mount *fuse.Mount
 	if paused != nil {
 		life, cancel := f.untilEnd(m) // A replay may take longer than ctx allows, and each of its steps has a deadline.

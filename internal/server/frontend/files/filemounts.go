@@ -248,7 +248,7 @@ func (f *Mounts) attach(ctx context.Context, m *fileMount, paused *fuse.Paused) 
 	var mount *fuse.Mount
 	if err == nil {
 		o := fuse.Options{Name: m.Name, Root: root, ReadOnly: r.ReadOnly, Flags: r.flags(), Place: f.place(m), Kernel: f.opts.Kernel, Log: f.log}
-		o.Usage, o.Exclusive = usageOf(stay, nil), fuse.IsExclusive(r.Flags)
+		o.Usage, o.Exclusive, o.Memory = usageOf(stay, nil), fuse.IsExclusive(r.Flags), f.journals()
 		if stay.Open == nil { // a version, or a mirror
 			o.ReadOnly = true
 		} else {
@@ -373,6 +373,9 @@ func (m *fileMount) ready(ctx context.Context) (*atollv1.MountInfo, error) {
 // It begins with now, with paused, or with neither.
 func (f *Mounts) serve(m *fileMount, now *mounted, paused *fuse.Paused) {
 	defer close(m.over)
+	if f.hasStandbys() {
+		defer f.env.Memory.CountHelper(fuse.HolderBytes)()
+	}
 	for {
 		if paused != nil {
 			var over bool

@@ -12,6 +12,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/await"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
@@ -40,6 +41,12 @@ func (f *Mounts) place(m *fileMount) string {
 	}
 	return fmt.Sprintf("%s:%s (%s)", machine, m.Dir, f.opts.Dir)
 }
+
+// journals returns the memory that the journals of this server's mounts share.
+func (f *Mounts) journals() *budget.Share { return f.env.Memory.Share(budget.Journals) }
+
+// hasStandbys reports whether a holder process runs for each mount.
+func (f *Mounts) hasStandbys() bool { return f.opts.Holder != nil && !f.opts.Demo }
 
 // holderSocket is where the holder of a mount listens. Its name is no longer than the API's socket's.
 func (f *Mounts) holderSocket(m *fileMount) string {
@@ -85,7 +92,7 @@ func (f *Mounts) hold(m *fileMount) {
 
 // takeHeld returns the mount that the last server has paused or left by a crash, or nil.
 func (f *Mounts) takeHeld(m *fileMount) *fuse.Paused {
-	paused, err := fuse.TakeHeld(f.opts.Kernel, f.holderSocket(m), m.Dir)
+	paused, err := fuse.TakeHeld(f.opts.Kernel, f.journals(), f.holderSocket(m), m.Dir)
 	if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 		f.log.Warn("paused mount not taken over; mounting again", "dir", m.Dir, "err", err)
 	}
@@ -98,7 +105,7 @@ func (f *Mounts) takeHeld(m *fileMount) *fuse.Paused {
 
 // guard starts a standby holder process for a mount. start is the mount's Guard method.
 func (f *Mounts) guard(m *fileMount, start func(*exec.Cmd, string) error) {
-	if f.opts.Holder == nil || f.opts.Demo {
+	if !f.hasStandbys() {
 		return
 	}
 	if err := start(f.opts.Holder(m.Dir), f.holderSocket(m)); err != nil {
