@@ -256,18 +256,20 @@ func TestInheritedJournalShrinks(t *testing.T) {
 
 // In a ring that release 0.4.0 has filled, the oldest entry can lie just after the head.
 func TestFullRingIsNotOverwritten(t *testing.T) {
-	w, oldest := newJournalWriter(t, nil), append(message(opWrite, 1), "data"...)
-	w.header.head.Store(4096)
-	w.setState(journalState{w.state().Ticket, 4096})
-	appendInOrder(w.journal, oldest)
-	padding := w.entryAt(w.header.head.Load())
-	padding.size = uint32(ringBytes - entrySize(len(oldest)) - 64)
-	w.header.head.Add(uint64(padding.size))
-	var err error
-	w.journal, err = openJournal(w.fd)
-	no(t, err)
-	if w.write(1, 100); !bytes.Equal(w.entryAt(4096).request(), oldest) || w.ticket() != nil {
-		t.Errorf("the oldest entry has %d bytes, and the ticket is %v; want that entry and a gap", w.entryAt(4096).requestLen, w.ticket())
+	for _, left := range []uint64{0, paddingBytes, 64} {
+		w, oldest := newJournalWriter(t, nil), append(message(opWrite, 1), "data"...)
+		w.header.head.Store(4096)
+		w.setState(journalState{w.state().Ticket, 4096})
+		appendInOrder(w.journal, oldest)
+		padding := w.entryAt(w.header.head.Load())
+		padding.size = uint32(ringBytes - entrySize(len(oldest)) - left)
+		w.header.head.Add(uint64(padding.size))
+		var err error
+		w.journal, err = openJournal(w.fd)
+		no(t, err)
+		if w.write(1, 100); !bytes.Equal(w.entryAt(4096).request(), oldest) || (w.ticket() == nil) != (left == 0) {
+			t.Errorf("with %d bytes left, the oldest entry has %d bytes, and the ticket is %v", left, w.entryAt(4096).requestLen, w.ticket())
+		}
 	}
 }
 
@@ -287,7 +289,9 @@ func TestJournalAgainstList(t *testing.T) {
 	for step := range 150 {
 		switch write(); rng.IntN(4) {
 		case 0:
-			if request := append(message(opWrite, 1), make([]byte, rng.IntN(maxTransfer))...); appendInOrder(w.journal, request) {
+			request := append(message(opWrite, 1), make([]byte, rng.IntN(maxTransfer))...)
+			fillsRing := w.header.head.Load()+entrySize(len(request))-w.tail == ringBytes // The next write would leave a gap.
+			if !fillsRing && appendInOrder(w.journal, request) {
 				want = append(want, request)
 			}
 			next, err := openJournal(w.fd)

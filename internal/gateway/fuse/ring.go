@@ -15,7 +15,7 @@ import (
 const (
 	// chunkBytes is the unit in which the ring's memory is counted, reused and freed.
 	chunkBytes = 256 << 10
-	// paddingBytes is the length of a padding entry. There is always space for one at the head.
+	// paddingBytes is the length of a padding entry. Each new entry leaves space for one.
 	paddingBytes = 8
 )
 
@@ -35,17 +35,19 @@ func (j *journal) place(size uint64, grow bool) (position uint64, ok bool) {
 	head := j.header.head.Load()
 	offset, tail := head%ringBytes, j.tail%ringBytes
 	current := offset / chunkBytes
-	if j.tail != head && tail/chunkBytes == current && tail >= offset { // An older release has filled the ring.
+	// If an older release has filled the ring, the oldest entries can follow the head in its chunk.
+	crowded := j.tail != head && tail/chunkBytes == current && tail >= offset
+	if crowded && tail == offset {
 		return 0, false
 	}
 	size += paddingBytes
-	if offset%chunkBytes+size <= chunkBytes {
+	if !crowded && offset%chunkBytes+size <= chunkBytes {
 		return head, true
 	}
 	var start uint64
 	for i := range uint64(len(j.chunks)) {
 		switch c, end := j.chunks[i], (i+1)*chunkBytes; {
-		case i == current:
+		case i == current && !crowded:
 			start = offset
 		case c.until > j.tail, !c.resident && !grow:
 			start = end
