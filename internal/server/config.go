@@ -117,6 +117,8 @@ type Config struct {
 	added   []string // disks that were added while a server ran; from its data directory
 	origins map[string]string
 	nodes   int // node directories made under Data when Disks is empty
+
+	memoryLimit int64 // memoryLimit is that of the process's cgroup, or 0.
 }
 
 // setting ties a key to a field.
@@ -279,7 +281,7 @@ func settings() []setting {
 			return err
 		}, func(c *Config) string { return atoll.FormatDuration(c.ReplicaTimeout) })
 	s, g = size(func(c *Config) *int64 { return &c.Memory }, atoll.ParseSize)
-	add("memory", "1G", "memory limit of the whole server, at least 320M", s, g)
+	add("memory", "1G", "memory limit of the whole server, at least 320M; the default is at most 80% of a cgroup's limit", s, g)
 	s, g = size(func(c *Config) *int64 { return &c.DiskLimit }, atoll.ParseSize)
 	add("disk-limit", "0B", "capacity limit of each storage node (0B: the whole disk)", s, g)
 	s, g = num(func(c *Config) *int { return &c.Spare }, 0, 64)
@@ -399,6 +401,7 @@ func LoadConfig(fs *pflag.FlagSet, environ []string) (*Config, error) {
 		return nil, err
 	}
 	c.completeAddresses()
+	c.fitMemory(cgroupMemoryLimit(os.DirFS("/")))
 	return c, c.check()
 }
 
@@ -494,7 +497,7 @@ func (c *Config) check() error {
 	if c.Key.File != "" && c.Key.Command != "" {
 		return fmt.Errorf("--key-file and --key-command are mutually exclusive: %w", atoll.ErrInvalid)
 	}
-	if c.Memory < 64<<20 {
+	if c.Memory < minMemorySetting {
 		return c.refuse("memory", "want at least 64M")
 	}
 	if c.Join != "" && c.Token == "" {

@@ -170,6 +170,7 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 	bg, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	if o.OwnsProcess {
+		cfg.warnOfMemoryLimit(s.log)
 		s.wg.Go(func() { s.memory.Run(bg) })
 	}
 	defer func() {
