@@ -7,6 +7,8 @@ server:
   minReadySeconds: 15
   resources:
     requests: {cpu: 100m, memory: 512Mi}
+    # The disks are in tmpfs, whose pages count against the limit and cannot be reclaimed.
+    limits: {memory: 16Gi}
   settings: {spare: 0}
 snapshots: {groups: true}
 storageClasses:
