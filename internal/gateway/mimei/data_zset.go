@@ -240,43 +240,27 @@ func (c calls) Zrevrangebyscore(ctx context.Context, mmsid, key string, mins, ma
 	return c.byScore(ctx, mmsid, key, mins, maxs, offset, count, true)
 }
 
-// removeRanked removes the members that walk finds.
-func (c calls) removeRanked(ctx context.Context, id, key string, walk func(data, func([]byte, db.Score) bool) error) (n int64, err error) {
-	err = c.s.write(ctx, id, func(d data) error {
-		n = 0
-		var found [][]byte
-		if err := walk(d, func(m []byte, _ db.Score) bool { found = append(found, m); return true }); err != nil {
-			return err
+// Zremrangebyscore removes the members with scores from mins to maxs and returns
+// how many there were.
+func (c calls) Zremrangebyscore(ctx context.Context, mmsid, key string, mins, maxs int64) (n int64, err error) {
+	err = c.s.write(ctx, mmsid, func(d data) (err error) {
+		if mins <= maxs {
+			low, high := d.bounds(mins, maxs)
+			n, err = d.ZRemScores([]byte(key), low, high)
 		}
-		for _, m := range found {
-			if _, err := d.ZRem([]byte(key), m); err != nil {
-				return err
-			}
-			n++
-		}
-		return nil
+		return err
 	})
 	return n, err
 }
 
-// Zremrangebyscore removes the members with scores from mins to maxs and returns
-// how many there were.
-func (c calls) Zremrangebyscore(ctx context.Context, mmsid, key string, mins, maxs int64) (int64, error) {
-	return c.removeRanked(ctx, mmsid, key, func(d data, fn func([]byte, db.Score) bool) error {
-		if mins > maxs {
-			return nil
-		}
-		low, high := d.bounds(mins, maxs)
-		return d.ZScores([]byte(key), low, high, false, fn)
-	})
-}
-
 // Zremrangebyrank removes the members with ranks from start to stop and returns how
 // many there were.
-func (c calls) Zremrangebyrank(ctx context.Context, mmsid, key string, start, stop int64) (int64, error) {
-	return c.removeRanked(ctx, mmsid, key, func(d data, fn func([]byte, db.Score) bool) error {
-		return d.ZRanks([]byte(key), start, stop, false, fn)
+func (c calls) Zremrangebyrank(ctx context.Context, mmsid, key string, start, stop int64) (n int64, err error) {
+	err = c.s.write(ctx, mmsid, func(d data) (err error) {
+		n, err = d.ZRemRanks([]byte(key), start, stop)
+		return err
 	})
+	return n, err
 }
 
 // Zclear removes a sorted set and returns how many members it had.

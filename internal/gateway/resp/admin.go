@@ -268,8 +268,8 @@ func (c *conn) muted(from int) {
 	if c.mute == (muting{}) {
 		return
 	}
-	if (c.mute.off || c.mute.skip) && from <= len(c.out) && !strings.HasSuffix(c.last, "subscribe") {
-		c.out = c.out[:from]
+	if (c.mute.off || c.mute.skip) && from <= c.end() && !strings.HasSuffix(c.last, "subscribe") {
+		c.truncate(from)
 	}
 	c.mute.skip, c.mute.next = c.mute.next, false
 }
@@ -407,7 +407,7 @@ func (c *conn) describeClient() string {
 	}
 	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%s idle=0 flags=%s db=%s sub=%d psub=%d ssub=%d multi=%d qbuf=%d qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s user=%s redir=%d resp=%d lib-name=%s lib-ver=%s",
 		c.id, c.peer, c.at, c.fd, c.name, seconds(time.Since(c.born)), flag, c.shownDatabase(),
-		len(c.subs.channels), len(c.subs.patterns), len(c.subs.shards), queued, len(c.parser.rest), len(c.out), cap(c.out)+cap(c.parser.rest), last, c.user, c.redirection(), c.proto, c.library.name, c.library.version)
+		len(c.subs.channels), len(c.subs.patterns), len(c.subs.shards), queued, len(c.parser.rest), c.buffered(), c.buffered()-len(c.out)+cap(c.out)+cap(c.parser.rest), last, c.user, c.redirection(), c.proto, c.library.name, c.library.version)
 }
 
 // sees reports whether the client may see and end another's connection.

@@ -13,7 +13,7 @@ import (
 )
 
 // flags say what a command needs and may.
-type flags uint16
+type flags uint32
 
 const (
 	write    flags = 1 << iota // changes the database
@@ -30,6 +30,9 @@ const (
 	looksUp     // its keys count as hits or misses
 	storesFirst // but not the first, which it writes
 	fieldExpiry // see Options.OlderServers
+	onData      // works on keys, and runs no script
+	unbounded   // see limitFlags
+	yields      // writes, and answers with a stored value
 )
 
 // command is a command of Redis.
@@ -106,7 +109,7 @@ func (c *conn) run(a [][]byte) {
 	case c.multi != nil && cmd.flags&now == 0:
 		c.queue(cmd, a)
 	default:
-		from := len(c.out)
+		from := c.end()
 		c.silent = c.mute.off || c.mute.skip
 		c.call(cmd, a)
 		c.muted(from)
@@ -198,8 +201,8 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	if c.tracker != nil {
 		c.tracker.beforeCommands(tx, d)
 	}
-	if need == growsUnsized {
-		c.runIfFits(tx, func() { c.execute(cmd, tx, a) })
+	if cmd.needsRollback(need, a) {
+		c.runIfFits(tx, need, func() { c.execute(cmd, tx, a) })
 	} else {
 		c.execute(cmd, tx, a)
 	}

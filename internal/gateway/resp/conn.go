@@ -44,8 +44,9 @@ type conn struct {
 	muxed *mux.Stream // muxed replaces the socket of a session on a gateway's link (muxserve.go).
 
 	parser parser
+	older  chunks
 	out    []byte
-	sent   int  // of out
+	sent   int  // of the output (output.go)
 	base   int  // what of out was there before the round
 	in     bool // in the round
 	away   bool // somebody else works for it
@@ -117,7 +118,7 @@ func (c *conn) ready(events uint32) {
 	if events&(unix.EPOLLHUP|unix.EPOLLRDHUP|unix.EPOLLERR) != 0 {
 		c.cancelSwap()
 	}
-	if events&unix.EPOLLOUT != 0 && len(c.out) > c.sent && !c.in && !c.away {
+	if events&unix.EPOLLOUT != 0 && c.end() > c.sent && !c.in && !c.away {
 		c.flush()
 	}
 	if events&(unix.EPOLLIN|unix.EPOLLHUP|unix.EPOLLRDHUP|unix.EPOLLERR) != 0 && !c.closed {
@@ -134,7 +135,7 @@ func (c *conn) ready(events uint32) {
 
 // stopped reports whether the client's further requests have to wait.
 func (c *conn) stopped() bool {
-	return c.away || c.closed || c.leaving || c.wait != nil || c.long.going != nil || len(c.out)-c.sent > outPause ||
+	return c.away || c.closed || c.leaving || c.wait != nil || c.long.going != nil || c.end()-c.sent > outPause ||
 		c.mem.stop != nil || c.mem.paused || c.partlyAnswered() || c.far != nil && c.far.blocking
 }
 
@@ -170,7 +171,7 @@ func (c *conn) goOn() {
 		return
 	case errno == syscall.EINTR:
 	case errno != 0 || n == 0:
-		if c.leaving = true; !c.in && c.sent == len(c.out) {
+		if c.leaving = true; !c.in && c.sent == c.end() {
 			c.close()
 		}
 		return
@@ -234,8 +235,10 @@ func (c *conn) feed(data []byte) bool {
 			if c.mem.overrun && !c.runsInOverrun(args[0]) {
 				break
 			}
-			from := len(c.out)
-			if c.run(args); len(c.out) > c.mem.out && !c.claimReply(args[0], from) {
+			from := c.end()
+			c.mem.request = args[0]
+			c.run(args)
+			if c.mem.request = nil; (c.end() > c.mem.out || c.mem.wanted > 0) && !c.claimReply(args[0], from) {
 				break
 			}
 		}
@@ -281,12 +284,12 @@ func (c *conn) survive() {
 // end.
 func (c *conn) join() {
 	if len(c.owes) == 0 {
-		c.owedFrom = len(c.out)
+		c.owedFrom = c.end()
 	}
 	if c.in || len(c.owes) > 0 {
 		return
 	}
-	c.base = len(c.out)
+	c.base = c.end()
 	if !c.away {
 		c.in = true
 		c.l.round.conns = append(c.l.round.conns, c)
@@ -312,7 +315,8 @@ func (c *conn) comeBack() {
 // since. Under steady writes a subscriber always has newer messages to wait for.
 func (c *conn) sendDurable() {
 	for !c.closed && !c.cut && c.sent < c.owedFrom {
-		n, errno := c.writeTransport(c.out[c.sent:c.owedFrom])
+		p := c.unsent()
+		n, errno := c.writeTransport(p[:min(len(p), c.owedFrom-c.sent)])
 		if errno != 0 {
 			break // flush retries, and handles the error
 		}
@@ -320,8 +324,8 @@ func (c *conn) sendDurable() {
 	}
 	c.base = c.owedFrom
 	if c.sent == c.base {
-		c.out = c.out[:copy(c.out, c.out[c.sent:])]
-		c.base, c.sent = 0, 0
+		c.dropSent()
+		c.base = 0
 	}
 }
 
@@ -336,7 +340,7 @@ func (c *conn) settled() { c.used, c.usedMore, c.wrote = [2]*db.DB{}, false, fal
 // so neither is said where something may have changed. When the primary is lost or cut off nothing is said,
 // as by a Redis that dies.
 func (c *conn) retract(from int, err error) {
-	c.out = c.out[:from]
+	c.truncate(from)
 	switch {
 	case errors.Is(err, atoll.ErrFenced), errors.Is(err, atoll.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):
 	case c.wrote:
@@ -379,11 +383,11 @@ func (c *conn) flush() {
 		c.close()
 		return
 	}
-	for from := c.sent; !c.closed && c.sent < len(c.out); {
-		n, errno := c.writeTransport(c.out[c.sent:])
+	for from := c.sent; !c.closed && c.sent < c.end(); {
+		n, errno := c.writeTransport(c.unsent())
 		if errno == syscall.EAGAIN {
 			c.adjustClaim(c.sent > from)
-			if over := len(c.out) - c.sent - outClose; over > 0 && c.subs.count() > 0 || over > c.parser.limit.bulk {
+			if over := c.end() - c.sent - outClose; over > 0 && c.subs.count() > 0 || over > c.parser.limit.bulk {
 				c.close()
 			}
 			return // EPOLLOUT will come
@@ -396,8 +400,8 @@ func (c *conn) flush() {
 			c.sent += n
 		}
 	}
-	paused := len(c.out) > outPause || c.mem.paused
-	c.sent = 0
+	paused := c.end() > outPause || c.mem.paused
+	c.sent, c.older = 0, chunks{}
 	if c.out = c.out[:0]; cap(c.out) > readSize {
 		c.out = nil
 	}
@@ -476,12 +480,12 @@ func (c *conn) endAway(then func()) {
 	c.settled()
 	c.comeBack()
 	c.join() // first, for what follows is taken back if the round fails
-	from, forwarded := len(c.out), c.far != nil && len(c.far.starts) > 0
+	from, forwarded := c.end(), c.far != nil && len(c.far.starts) > 0
 	if then(); c.silent && !forwarded {
-		c.out = c.out[:from]
+		c.truncate(from)
 	}
 	if c.in && c.used[0] == nil { // the work is done and its reply stands
-		c.base = len(c.out)
+		c.base = c.end()
 	}
 	if c.tracker != nil && c.tracker.target == nil { // it may be away again before the round ends
 		c.tracker.push()

@@ -45,8 +45,8 @@
 //	    Others send it functions (loop.post).
 //	Q3  A connection that is away reads nothing, and writes only to push invalidations.
 //	Q4  Memory grows with what a client sent, never with what it announced, and within
-//	    the server's budget (memory.go).
-//	Q5  OOM means that nothing was changed (space.go).
+//	    the server's budget (memory.go, limit.go).
+//	Q5  OOM means that nothing was changed (space.go, limit.go).
 //	Q6  An EXEC changes one database, in one unit, or is refused (exec.go).
 //	Q7  After the reply with a tracked key, and after the key's next change, the client gets an
 //	    invalidation of it or of everything, or loses its connection (invalidate.go).

@@ -43,7 +43,10 @@ func pack(tx *db.Tx, split bool, key []byte) []byte {
 		ints = 1
 	}
 	b := append([]byte(dumpMagic), dumpVersion, byte(kind), ints)
-	put := func(p []byte) { b = append(binary.AppendUvarint(b, uint64(len(p))), p...) }
+	put := func(p []byte) {
+		tx.Hold(len(p))
+		b = append(binary.AppendUvarint(b, uint64(len(p))), p...)
+	}
 	if kind == db.Hash && tx.FirstFieldExpiry(key) != 0 {
 		b[len(dumpMagic)] = dumpTimed
 		_ = tx.EachField(key, db.Bound{}, db.Bound{}, false, func(name []byte, v db.Value, at int64) bool { // the kind is right

@@ -66,7 +66,7 @@ func (c *conn) plan() (p plan, refusal string) {
 		case q.cmd.flags&(read|write) != 0:
 			x, need := p.part(at), q.cmd.demand(q.a)
 			x.used, x.writes = true, x.writes || q.cmd.flagsFor(q.a)&write != 0
-			x.whole = x.whole || need == scripted || need == growsUnsized
+			x.whole = x.whole || q.needsRollback(need)
 			if name == "flushdb" {
 				x.flushes = true
 			} else {
@@ -339,12 +339,12 @@ func (c *conn) runMulti(p plan, changed *part) {
 
 // runUnit runs commands of a transaction as one unit. It returns false if they were rolled back.
 func (c *conn) runUnit(p plan, changed *part, list []queued) bool {
-	m, from, name, versionOf := c.multi, len(c.out), c.dbName, c.versionOf
+	m, from, name, versionOf := c.multi, c.end(), c.dbName, c.versionOf
 	c.array(len(m.list))
 	run := func() error {
 		for _, q := range list {
 			if q.cmd.subscribes() {
-				m.postponed = append(m.postponed, postponed{q, len(c.out) - from})
+				m.postponed = append(m.postponed, postponed{q, c.end() - from})
 				continue
 			}
 			c.runQueued(p, changed, q)
@@ -364,18 +364,19 @@ func (c *conn) runUnit(p plan, changed *part, list []queued) bool {
 		err = run()
 	}
 	if err != nil {
-		c.out, c.db, c.dbName, c.versionOf = c.out[:from], nil, name, versionOf
+		c.truncate(from)
+		c.db, c.dbName, c.versionOf = nil, name, versionOf
 		delete(c.l.s.scripts.libs, changed.o.DB) // The transaction may have loaded libraries.
 		if j := c.l.jobs.current; j != nil {
 			j.messages = nil
 		}
-		if errors.Is(err, atoll.ErrNoSpace) {
+		if errors.Is(err, atoll.ErrNoSpace) || errors.Is(err, db.ErrMemory) {
 			c.err(err)
 		} else {
 			c.fail("EXECABORT " + err.Error())
 		}
 	}
-	m.replyBytes = len(c.out) - from
+	m.replyBytes = c.end() - from
 	return err == nil
 }
 

@@ -320,7 +320,7 @@ func (c *conn) sendFar() {
 	if f == nil || len(f.starts) == 0 || f.wait != nil || c.away || c.closed || c.leaving {
 		return
 	}
-	if f.answered > 0 && len(c.out) > 0 { // the client takes these replies first
+	if f.answered > 0 && c.end() > 0 { // the client takes these replies first
 		return
 	}
 	if f.blocking {
@@ -367,14 +367,14 @@ func (c *conn) finishExchange(f *far, a answer) {
 		c.countForwarded(f, f.answered, done, a.took)
 	}
 	f.answered, f.sent = 0, a.more
-	from := len(c.out)
+	from := c.end()
 	if f.mixed && done == len(f.starts) {
 		c.finishMixed(f.multi, a.out)
 	} else {
-		c.out = append(c.out, a.out...)
+		c.putOutput(a.out)
 	}
 	if f.mute {
-		c.out = c.out[:from]
+		c.truncate(from)
 	}
 	if f.untracked && f.reads && c.tracker != nil {
 		c.tracker.invalidateAll()
@@ -427,10 +427,10 @@ func (c *conn) takeBack(f *far, done int) {
 		if f.watched { // nobody knows what has happened to these keys
 			c.watched = append(c.watched, watch{})
 		}
-		from := len(c.out)
+		from := c.end()
 		c.multi = m
 		if c.exec(nil, nil); f.mute {
-			c.out = c.out[:from]
+			c.truncate(from)
 		}
 	}
 }

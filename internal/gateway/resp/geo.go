@@ -254,6 +254,7 @@ func (c *conn) findPlaces(tx *db.Tx, q *geoQuery) (list []geoFound) {
 		_ = tx.ZScores(q.key, c.geoScore(from), c.geoScore(to)-1, false, func(m []byte, s db.Score) bool {
 			p := pointOf(c.geoNumber(s))
 			if far, in := q.shape.has(p); in {
+				tx.Hold(len(m))
 				list = append(list, geoFound{pair{m, s}, p, far})
 			}
 			return !full()

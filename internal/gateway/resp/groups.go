@@ -547,7 +547,7 @@ func (c *conn) xautoclaim(tx *db.Tx, a [][]byte) {
 	})
 	var gone [][]byte
 	used := 0
-	at := len(c.out)
+	at := c.end()
 	c.counted(func() (n int) {
 		for ; used < len(ids) && int64(used) < tries && count > 0; used++ {
 			claimed, deleted := c.claim(tx, s, g, a[3], ids[used], o)
@@ -563,15 +563,14 @@ func (c *conn) xautoclaim(tx *db.Tx, a [][]byte) {
 		}
 		return n
 	})
-	entries := bytes.Clone(c.out[at:])
-	c.out = c.out[:at]
+	entries := c.takeOutput(at)
 	c.array(3)
 	if used < len(ids) {
 		c.entryID(ids[used])
 	} else {
 		c.entryID(db.StreamID{})
 	}
-	c.out = append(c.out, entries...)
+	c.putOutput(entries...)
 	c.list(gone)
 }
 

@@ -361,7 +361,7 @@ func (t *tracker) push() {
 	overtakes := (early || c.waitsRemotely()) && readsRemotely
 	if to != c {
 		awaitsReplies := c.away || c.partlyAnswered() || c.waitsRemotely()
-		mayHaveRead := c.far == nil || c.far.reads || len(c.out) > c.sent
+		mayHaveRead := c.far == nil || c.far.reads || c.end() > c.sent
 		overtakes = !c.closed && awaitsReplies && mayHaveRead
 	}
 	if overtakes {

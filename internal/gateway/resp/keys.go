@@ -101,6 +101,7 @@ func (c *conn) keys(tx *db.Tx, a [][]byte) {
 				if c.db.DB.Split() {
 					seen[string(name)] = true
 				}
+				tx.Hold(len(name))
 				list = append(list, bytes.Clone(name))
 				return left.take(name)
 			}

@@ -116,7 +116,7 @@ type luaWriter struct {
 func (w *luaWriter) reserve(n int) {
 	const headers = 64
 	w.s.Poll()
-	if more := len(w.c.out) + n + headers - w.counted; more > 0 {
+	if more := w.c.end() + n + headers - w.counted; more > 0 {
 		w.s.Retain(more)
 		w.counted += more
 	}

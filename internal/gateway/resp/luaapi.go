@@ -7,6 +7,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/formats/lua"
+	"github.com/atollstore/atoll/internal/medium/db"
 )
 
 // This file defines what scripts see beyond Lua's libraries: the table redis, and global variables that cannot be
@@ -258,7 +259,9 @@ func (m *machine) command(s *lua.State) lua.Value {
 	} else {
 		r.grew, r.began = r.grew || need >= grows, r.began || need != reads
 		r.tx.Next()
-		r.execute(cmd, a)
+		if err := r.execute(cmd, a); err != nil {
+			s.Abort(err)
+		}
 		r.countRecords(s)
 	}
 	if c.cut {
@@ -291,13 +294,18 @@ func (r *scriptRun) countRecords(s *lua.State) {
 	}
 }
 
-// execute runs a command. A fault of ours must not be taken for an error of the script.
-func (r *scriptRun) execute(cmd *command, a [][]byte) {
+// execute runs a command, and returns an error if that has aborted the unit. A fault of ours must not be taken for an
+// error of the script.
+func (r *scriptRun) execute(cmd *command, a [][]byte) (err error) {
 	defer func() {
-		if p := recover(); p != nil {
+		p := recover()
+		if aborted, ok := p.(db.Aborted); ok {
+			err = aborted.Err
+		} else if p != nil {
 			r.fault = p
 			panic(p)
 		}
 	}()
 	r.client.execute(cmd, r.tx, a)
+	return nil
 }

@@ -46,6 +46,7 @@ type job struct {
 	script       *scriptRun // This is the last script that the job has started.
 	sliceEnd     time.Time
 	out          []byte    // out holds the job's reply, or the connection's other replies while the job runs.
+	older        chunks    // These chunks come before out.
 	messages     []message // Messages wait for the job's end, since it may be rolled back.
 	messageBytes int       // This is the size of the messages that scripts have published.
 	sources      [2]*db.DB // The messages may reveal changes in these databases.
@@ -201,11 +202,11 @@ func (c *conn) runJob(body, then func()) {
 
 // runSlice runs the job until it pauses, or until it ends, which it reports.
 func (j *job) runSlice(length time.Duration) (ended bool) {
-	c, js := j.c, &j.c.l.jobs
+	js := &j.c.l.jobs
 	js.current, j.sliceEnd = j, time.Now().Add(length)
-	c.out, j.out = j.out, c.out
+	j.swapOutput()
 	func() {
-		defer func() { js.current, c.out, j.out = nil, j.out, c.out }() // This also runs after a panic.
+		defer func() { js.current = nil; j.swapOutput() }() // This also runs after a panic.
 		j.coroutine.resume()
 	}()
 	if j.coroutine.body != nil {
@@ -221,6 +222,8 @@ func (j *job) runSlice(length time.Duration) (ended bool) {
 	return true
 }
 
+func (j *job) swapOutput() { j.c.out, j.c.older, j.out, j.older = j.out, j.older, j.c.out, j.c.older }
+
 // deliver publishes the messages of a job that has ended.
 func (j *job) deliver() {
 	l := j.c.l
@@ -234,8 +237,8 @@ func (j *job) deliver() {
 // answer adds the reply of a job that has ended to those of its connection.
 func (j *job) answer(then func()) {
 	c := j.c
-	if len(c.out) == 0 && len(j.out) > readSize {
-		c.out = j.out
+	if c.putOutput(j.older.list...); len(j.out) > readSize {
+		c.nextChunk(j.out)
 	} else {
 		c.out = append(c.out, j.out...)
 		if cap(j.out) <= readSize && c.l.jobs.idle != nil {

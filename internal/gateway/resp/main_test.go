@@ -42,7 +42,7 @@ func (s *shelf) open(_ context.Context, user, name string, create bool) (resp.Da
 			return resp.Database{}, atoll.ErrNotExist
 		}
 		var err error
-		if d, err = db.OpenMemory(db.Options{Split: s.split}); err != nil {
+		if d, err = db.OpenMemory(db.Options{Split: s.split, MaxPointDeletes: 2}); err != nil {
 			return resp.Database{}, err
 		}
 		s.dbs[name] = d

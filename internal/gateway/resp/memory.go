@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/medium/db"
 )
 
 // A connection has a claim on the server's budget for its large requests, its transaction and the
-// replies that its client has not taken. Input is claimed before it is read. The size of a reply
-// is known only when it is made: one that does not fit is dropped and its command repeated when
-// there is memory, or, if the command has changed something, counted all the same.
+// replies that its client has not taken. Input is claimed before it is read, and a reply as it grows
+// (limit.go). One that does not fit is dropped and its command repeated when there is memory, or, if
+// the command has changed something, counted all the same.
 
 const (
 	// uncountedBytes is how much input, and how much output, a connection may have without a claim.
@@ -31,6 +32,11 @@ type memory struct {
 	claim budget.Claim       // The waiting goroutine owns claim while stop is set.
 	out   int                // The output may reach this length before the claim has to grow.
 	stop  context.CancelFunc // stop ends the wait for memory. It is nil if there is no wait.
+
+	request []byte // This is the name of the running request, if feed can repeat it.
+	tx      *db.Tx // This is set while a command runs on data.
+	wanted  int    // The request was aborted, and needs memory for so much output.
+	largest int    // This is the size of the largest value in the output.
 
 	idle   int       // idle counts seconds of memory pressure in which the client made no progress.
 	looked time.Time // idle was last incremented at this time.
@@ -73,11 +79,11 @@ func (c *conn) reserveInput() bool {
 		if p.left > 0 && p.bulk > 0 {
 			more = max(more, min(p.pos+p.bulk-len(p.rest), claimAhead))
 		}
-		if m.claim.Held() >= c.need(readSize, len(c.out)) {
+		if m.claim.Held() >= c.need(readSize, c.buffered()) {
 			m.idle = 0
 			return true
 		}
-		return c.reserve(c.need(more, len(c.out)), c.refuseInput)
+		return c.reserve(c.need(more, c.buffered()), c.refuseInput)
 	case !granted && m.claim.Held() == 0 && m.share.Overrun():
 		m.overrun = true
 	}
@@ -155,24 +161,26 @@ func (c *conn) refuseInput(err error) {
 // dropped instead, and the command has to be repeated.
 func (c *conn) claimReply(name []byte, from int) bool {
 	m := &c.mem
-	out, refusal := len(c.out)+uncountedBytes, m.refusal
-	m.refusal = nil
+	out, refusal, complete := max(c.buffered()+uncountedBytes, m.wanted), m.refusal, m.wanted == 0
+	m.refusal, m.wanted = nil, 0
 	if m.stop != nil || c.closed {
 		return true
 	}
 	n := c.need(0, out)
 	m.idle = 0
 	switch {
-	case m.claim.Try(n):
-		m.out = out
-	case len(c.out)-from <= uncountedBytes || !c.repeatable(name):
+	case complete && m.claim.Try(n):
+		m.out = c.end() + uncountedBytes
+	case complete && (c.end()-from <= uncountedBytes || !c.repeatable(name)):
 		m.claim.Set(n)
 		m.paused = true
 	case refusal != nil:
-		c.out = slices.Clone(c.out[:from])
+		c.truncate(from)
+		c.out = slices.Clone(c.out)
 		c.fail("OOM " + refusal.Error())
 	default:
-		c.out = slices.Clone(c.out[:from])
+		c.truncate(from)
+		c.out = slices.Clone(c.out)
 		c.reserve(n, func(err error) { m.refusal = err })
 		if t := c.tracker; t != nil {
 			t.cachingNext = t.caching
@@ -193,8 +201,8 @@ func (c *conn) repeatable(name []byte) bool {
 // something.
 func (c *conn) adjustClaim(moved bool) {
 	m, p := &c.mem, &c.parser
-	if len(c.out) == 0 {
-		m.paused, m.overruns = false, 0
+	if c.end() == 0 {
+		m.paused, m.overruns, m.largest = false, 0, 0
 		if m.discard {
 			c.shutdownTransport()
 		}
@@ -202,8 +210,8 @@ func (c *conn) adjustClaim(moved bool) {
 	if m.stop != nil || c.closed {
 		return
 	}
-	held, n := m.claim.Held(), c.need(0, len(c.out))
-	m.out = max(len(c.out), uncountedBytes)
+	held, n := m.claim.Held(), c.need(0, c.buffered())
+	m.out = max(c.end(), uncountedBytes)
 	if held == 0 && n == 0 {
 		return
 	}
@@ -219,7 +227,7 @@ func (c *conn) adjustClaim(moved bool) {
 		if cap(p.rest) > uncountedBytes && m.share.Used() > m.share.Limit()/2 {
 			p.rest = slices.Clone(p.rest)
 		}
-	} else if c.subs.count() > 0 && len(c.out)-c.sent > outPause && c.l.now.Sub(m.moved) > budget.StallTime && m.share.Overrun() {
+	} else if c.subs.count() > 0 && c.end()-c.sent > outPause && c.l.now.Sub(m.moved) > budget.StallTime && m.share.Overrun() {
 		c.l.s.log.Warn("client disconnected: it does not read its messages, and memory is short", "peer", c.peer)
 		c.close() // This is checked here, since keyspace events come without any request that waits.
 	}
@@ -252,11 +260,11 @@ func (l *loop) evictStalled(share *budget.Share) {
 		if m.idle > maxStallSeconds {
 			l.s.log.Warn("client disconnected: it was stalled while others waited for its memory", "peer", c.peer)
 			c.close()
-		} else if !overrun || len(c.out) <= uncountedBytes {
+		} else if !overrun || c.buffered() <= uncountedBytes {
 			m.overruns = 0
 		} else {
 			m.overruns++
-			if m.overruns > maxStallSeconds && (largest == nil || len(c.out) > len(largest.out)) {
+			if m.overruns > maxStallSeconds && (largest == nil || c.buffered() > largest.buffered()) {
 				largest = c
 			}
 		}

@@ -116,14 +116,15 @@ func TestSlowReadersAreDisconnected(t *testing.T) {
 	s := startLimited(t)
 	c, value := dial(t, s.addr), strings.Repeat("x", 1<<20)
 	c.want("+OK", "SET", "k", value)
-	n := int(2*s.share.Ceiling()>>20) + 1
+	const sent = 8 // The sockets take at most so many MiB of a reply, which are then freed.
+	n := int(2*s.share.Ceiling()>>20) + 1 + sent
 	var readers []*client
-	for i, gets := range []int{n + 1, n} {
+	for i, gets := range []int{n + sent, n} {
 		r := dial(t, s.addr)
 		if _, err := io.WriteString(r, encode("MULTI")+strings.Repeat(encode("GET", "k"), gets)+encode("EXEC")); err != nil {
 			t.Fatal(err)
 		}
-		s.until("the reply is counted", func() bool { return s.share.Used() > int64((i+1)*n+1)<<20 })
+		s.until("the reply is counted", func() bool { return s.share.Used() > int64((i+1)*(n-sent)+i*sent+1)<<20 })
 		readers = append(readers, r)
 	}
 	waiter := s.begin(encode("PING") + encode("EXISTS", "k") + encode("PING"))

@@ -230,9 +230,9 @@ func (c *conn) giveUp(w *wanted, answer func()) {
 	}
 	c.unblock()
 	c.join()
-	from := len(c.out)
+	from := c.end()
 	if answer(); c.silent {
-		c.out = c.out[:from]
+		c.truncate(from)
 	}
 	c.l.again = append(c.l.again, c)
 }
@@ -345,7 +345,7 @@ func (l *loop) serve(d *db.DB) {
 				}
 				c.join()
 				l.tx.Unit()
-				w, from := c.wait, len(c.out)
+				w, from := c.wait, c.end()
 				if w.kind != db.Stream { // whose readers want to know when it is gone
 					if n, err := l.tx.Len(w.kind, []byte(e.Key)); n == 0 || err != nil {
 						continue
@@ -357,7 +357,7 @@ func (l *loop) serve(d *db.DB) {
 				c.uses(d)
 				c.wrote = true
 				if c.silent {
-					c.out = c.out[:from]
+					c.truncate(from)
 				}
 				c.unblock()
 				l.again = append(l.again, c)

@@ -59,6 +59,7 @@ func intersection(tx *db.Tx, all []operand, smallest, limit int) (members [][]by
 				return true
 			}
 		}
+		tx.Hold(len(m))
 		members = append(members, m)
 		return len(members) != limit
 	})
@@ -69,6 +70,7 @@ func intersection(tx *db.Tx, all []operand, smallest, limit int) (members [][]by
 func difference(tx *db.Tx, all []operand) (members [][]byte) {
 	left := make(map[string]bool)
 	all[0].each(tx, func(m []byte, _ db.Value) bool {
+		tx.Hold(2 * len(m))
 		members, left[string(m)] = append(members, m), true
 		return true
 	})
@@ -93,6 +95,7 @@ func (c *conn) scoresOf(tx *db.Tx, o operand, wanted map[string]db.Score) map[st
 		if o.kind == db.Set {
 			s = one
 		}
+		tx.Hold(len(member))
 		scores[member] = s
 	}
 	if wanted == nil || o.size <= lookupSteps*int64(len(wanted)) {

@@ -96,14 +96,14 @@ func (c *conn) runPostponed(list []postponed, replyBytes int) {
 	if len(list) == 0 {
 		return
 	}
-	from, copied := len(c.out)-replyBytes, 0
-	reply := slices.Clone(c.out[from:])
-	c.out = c.out[:from]
-	for _, p := range list {
-		c.out, copied = append(c.out, reply[copied:p.at]...), p.at
-		c.execute(p.cmd, nil, p.a)
+	from, following := c.end()-replyBytes, make([][][]byte, len(list))
+	for i, p := range slices.Backward(list) {
+		following[i] = c.takeOutput(from + p.at)
 	}
-	c.out = append(c.out, reply[copied:]...)
+	for i, p := range list {
+		c.execute(p.cmd, nil, p.a)
+		c.putOutput(following[i]...)
+	}
 }
 
 func (c *conn) subscribed(event string, channel []byte, shard bool) {
@@ -280,7 +280,7 @@ const hearLimit = 32 << 20
 
 // hear prepares a client for a message that it did not ask for now.
 func (c *conn) hear() bool {
-	if unread := len(c.out) - c.sent; unread > hearLimit && !c.link || unread > outClose {
+	if unread := c.end() - c.sent; unread > hearLimit && !c.link || unread > outClose {
 		c.l.s.log.Warn("client dropped: it does not read its messages", "peer", c.peer)
 		c.close()
 		return false

@@ -110,11 +110,12 @@ func saveValue(w *rdb.Writer, tx *db.Tx, split bool, kind db.Kind, key []byte) (
 		}
 	case db.Stream:
 		s, _ := tx.Entries(key, false)
-		w.Stream(streamValue(w, s))
+		w.Stream(streamValue(w, tx, s))
 	case db.List:
 		n, _ := tx.Len(kind, key)
 		w.Count(n)
 		err = tx.Range(key, 0, -1, func(v db.Value) bool {
+			tx.Hold(len(v))
 			w.String(v.Text())
 			return w.Err() == nil
 		})
@@ -132,6 +133,7 @@ func saveMembers(w *rdb.Writer, tx *db.Tx, split bool, kind db.Kind, key []byte)
 	if typeToSave(tx, kind, key) == rdb.TimedHash {
 		w.TimedFields(n, tx.FirstFieldExpiry(key))
 		return tx.EachField(key, db.Bound{}, db.Bound{}, false, func(name []byte, v db.Value, at int64) bool {
+			tx.Hold(len(name) + len(v))
 			w.TimedField(name, v.Text(), at)
 			return w.Err() == nil
 		})
@@ -139,6 +141,7 @@ func saveMembers(w *rdb.Writer, tx *db.Tx, split bool, kind db.Kind, key []byte)
 	w.Count(n)
 	_ = tx.Each(kind, key, db.Bound{}, db.Bound{}, false, func(name []byte, v db.Value) bool {
 		// The key is known to have this kind.
+		tx.Hold(len(name) + len(v))
 		w.String(name)
 		switch {
 		case kind == db.Hash:
@@ -166,11 +169,12 @@ func wholeScore(score float64) (int64, bool) {
 }
 
 // streamValue describes a stream to a writer. Its sequences stop when that has failed.
-func streamValue(w *rdb.Writer, s *db.Entries) rdb.StreamValue {
+func streamValue(w *rdb.Writer, tx *db.Tx, s *db.Entries) rdb.StreamValue {
 	state := s.State()
 	v := rdb.StreamValue{Last: rdb.ID(state.Last), Deleted: rdb.ID(state.Gone), Added: state.Added}
 	v.Entries = func(yield func(rdb.ID, [][]byte) bool) {
 		s.Each(db.StreamID{}, db.MaxStreamID(), false, func(id db.StreamID, fields [][]byte) bool {
+			tx.Hold(int(sizeOf(fields)))
 			return w.Err() == nil && yield(rdb.ID(id), fields)
 		})
 	}

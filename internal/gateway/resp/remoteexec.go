@@ -100,12 +100,13 @@ func (c *conn) finishMixed(m *multi, reply []byte) {
 	c.multi, m.running = m, true
 	c.array(len(m.list))
 	for _, q := range m.list {
-		from := len(c.out)
+		from := c.end()
 		if q.runsAtPrimary() {
 			c.out, _ = appendReply(c.out, r) // The reply has been parsed once already.
 		}
 		if q.runsAtGateway() {
-			c.out, c.last = c.out[:from], q.cmd.name
+			c.truncate(from)
+			c.last = q.cmd.name
 			c.execute(q.cmd, nil, q.a)
 		}
 	}

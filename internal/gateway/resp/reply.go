@@ -9,7 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-// The replies. They gather in c.out and leave at the end of the round.
+// The replies. They gather in c.out (output.go) and leave at the end of the round.
 
 const (
 	msgSyntax   = "ERR syntax error"
@@ -62,6 +62,7 @@ var errorTexts = []struct {
 	{atoll.ErrClosed, "TRYAGAIN the database was closed"},
 	{errSwapped, "TRYAGAIN databases were swapped or renamed meanwhile"},
 	{atoll.ErrNoSpace, "OOM no space left"},
+	{db.ErrMemory, "OOM the command needs more memory than the server's budget allows; do it in parts, or raise --memory"},
 	{atoll.ErrUnavailable, "TRYAGAIN the database is not available"},
 	{atoll.ErrBusy, "TRYAGAIN the database is busy"},
 	{atoll.ErrTimeout, "TRYAGAIN the database did not answer in time"},
@@ -98,14 +99,16 @@ func (c *conn) bool(b bool) {
 	}
 }
 
-func (c *conn) head(kind byte, n int) {
-	c.out = append(strconv.AppendInt(append(c.out, kind), int64(n), 10), '\r', '\n')
+func (c *conn) head(kind byte, n int) { c.out = appendHead(c.out, kind, n) }
+
+func appendHead(b []byte, kind byte, n int) []byte {
+	return append(strconv.AppendInt(append(b, kind), int64(n), 10), '\r', '\n')
 }
 
 // flooded reports whether more replies wait than a connection may have. Then they grow no
 // further, and it ends with the round: a short request can ask for any amount.
 func (c *conn) flooded() bool {
-	if len(c.out)-c.sent-outClose > c.parser.limit.bulk || c.maxReply > 0 && len(c.out) > c.maxReply {
+	if c.end()-c.sent-outClose > c.parser.limit.bulk || c.maxReply > 0 && c.end() > c.maxReply {
 		c.cut = true
 	}
 	return c.cut
@@ -115,12 +118,20 @@ func (c *conn) bulk(p []byte) {
 	if c.flooded() {
 		return
 	}
+	if c.needsChunk(len(p)) {
+		chunkedBulk(c, p)
+		return
+	}
 	c.head('$', len(p))
 	c.out = append(append(c.out, p...), '\r', '\n')
 }
 
 func (c *conn) text(s string) {
 	if c.flooded() {
+		return
+	}
+	if c.needsChunk(len(s)) {
+		chunkedBulk(c, s)
 		return
 	}
 	c.head('$', len(s))

@@ -222,7 +222,7 @@ func (c *conn) keysOf(keys int64, a [][]byte) bool {
 // what it has added does not fit. In a transaction that holds for the whole transaction.
 func (c *conn) runScript(m *machine, run scriptRun, name string, call func(*lua.State) lua.Value) {
 	j := c.l.jobs.current
-	from, messages := len(c.out), len(j.messages)
+	from, messages := c.end(), len(j.messages)
 	run.began = c.multi != nil
 	answer := func() error {
 		raised, err := m.protected(c, run, func(s *lua.State) {
@@ -254,7 +254,8 @@ func (c *conn) runScript(m *machine, run scriptRun, name string, call func(*lua.
 		})
 	}
 	if err != nil {
-		c.out, j.messages = c.out[:from], j.messages[:messages]
+		c.truncate(from)
+		j.messages = j.messages[:messages]
 		c.err(err)
 	}
 }

@@ -47,8 +47,10 @@ func (c *conn) smismember(tx *db.Tx, a [][]byte) {
 func (c *conn) scard(tx *db.Tx, a [][]byte) { c.length(tx, db.Set, a[1]) }
 
 func (c *conn) smembers(tx *db.Tx, a [][]byte) {
-	list, err := tx.Members(db.Set, a[1])
-	c.members(list, err)
+	if n, err := tx.Len(db.Set, a[1]); c.succeeded(err) {
+		c.set(int(n))
+		tx.Each(db.Set, a[1], db.Bound{}, db.Bound{}, false, func(m []byte, _ db.Value) bool { c.bulk(m); return true })
+	}
 }
 
 func (c *conn) members(list [][]byte, err error) {
@@ -57,8 +59,9 @@ func (c *conn) members(list [][]byte, err error) {
 		return
 	}
 	c.set(len(list))
-	for _, m := range list {
+	for i, m := range list {
 		c.bulk(m)
+		list[i] = nil // It is freed as the reply grows.
 	}
 }
 
@@ -142,6 +145,7 @@ func union(tx *db.Tx, keys [][]byte) ([][]byte, error) {
 		}
 		for _, m := range list {
 			if _, dup := seen[string(m)]; !dup {
+				tx.Hold(len(m))
 				seen[string(m)] = struct{}{}
 				out = append(out, m)
 			}

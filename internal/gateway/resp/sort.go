@@ -128,6 +128,7 @@ func (o *sorting) less(a, b *item) bool {
 // items returns the elements of a list, set or sorted set, until they exceed the allowance.
 func (c *conn) items(tx *db.Tx, key []byte, left *allowance) (items []item, kind db.Kind, err error) {
 	add := func(name []byte) bool {
+		tx.Hold(len(name))
 		items = append(items, item{name: name})
 		return left.take(name)
 	}
@@ -180,7 +181,9 @@ func (c *conn) sorted(tx *db.Tx, o sorting, items []item) {
 	out, left := make([][]byte, 0, len(items)), c.resultAllowance()
 	for _, it := range items {
 		for _, g := range o.get {
-			if out = append(out, lookUp(tx, g, it.name)); !left.take(out[len(out)-1]) {
+			v := lookUp(tx, g, it.name)
+			tx.Hold(len(v))
+			if out = append(out, v); !left.take(v) {
 				c.fail(msgResultTooLarge)
 				return
 			}

@@ -152,15 +152,17 @@ func fits(tx *db.Tx) error {
 	return nil
 }
 
-// runIfFits runs a command, and rolls it back if there is no space for what it has written.
-func (c *conn) runIfFits(tx *db.Tx, run func()) {
-	from := len(c.out)
+// runIfFits runs a command, and rolls it back if there is no memory for it, or no space for what it has written.
+func (c *conn) runIfFits(tx *db.Tx, need demand, run func()) {
+	from := c.end()
 	err := tx.Whole(func() error {
-		run()
+		if run(); need != growsUnsized {
+			return nil
+		}
 		return fits(tx)
 	})
 	if err != nil {
-		c.out = c.out[:from]
+		c.truncate(from)
 		c.err(err)
 	}
 }

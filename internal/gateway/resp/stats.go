@@ -146,7 +146,7 @@ func (c *conn) execute(cmd *command, tx *db.Tx, a [][]byte) {
 		tx.WatchLookup()
 	}
 	if stats.calls > timedFirst && stats.calls%timedEvery != 0 {
-		cmd.run(c, tx, a)
+		c.runLimited(cmd, tx, a)
 	} else {
 		c.runTimed(cmd, tx, a, stats)
 	}
@@ -161,7 +161,7 @@ func (c *conn) runTimed(cmd *command, tx *db.Tx, a [][]byte, stats *commandStats
 		weight = timedEvery
 	}
 	begun := time.Since(c.l.s.started) // time.Since reads one clock, while time.Now reads two.
-	cmd.run(c, tx, a)
+	c.runLimited(cmd, tx, a)
 	stats.time += weight * (time.Since(c.l.s.started) - begun)
 }
 

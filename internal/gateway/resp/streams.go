@@ -3,7 +3,6 @@ package resp
 import (
 	"bytes"
 	"math"
-	"slices"
 	"strconv"
 	"time"
 
@@ -108,9 +107,9 @@ func (c *conn) entry(id db.StreamID, fields [][]byte) {
 
 // counted answers with an array of what fn answers with, of which it returns the number.
 func (c *conn) counted(fn func() int) int {
-	from := len(c.out)
+	from := c.end()
 	n := fn()
-	c.out = slices.Insert(c.out, from, append(strconv.AppendInt([]byte{'*'}, int64(n), 10), '\r', '\n')...)
+	c.insertHead(from, '*', n)
 	return n
 }
 
@@ -583,7 +582,7 @@ func (c *conn) xread(tx *db.Tx, a [][]byte) {
 // read answers with what there is for a reader, or returns false if that is nothing. One
 // that has waited gets the entries of one stream.
 func (c *conn) read(tx *db.Tx, r *reading) bool {
-	from, n := len(c.out), 0
+	from, n := c.end(), 0
 	for i, key := range r.keys {
 		if n > 0 && r.waiting {
 			break
@@ -593,32 +592,32 @@ func (c *conn) read(tx *db.Tx, r *reading) bool {
 			if s == nil || s.State().Last.Compare(r.from[i]) <= 0 {
 				continue
 			}
-			at := len(c.out)
+			at := c.end()
 			c.ofStream(key)
 			if c.entries(s, r.from[i].Next(), db.MaxStreamID(), false, r.count) == 0 {
-				c.out = c.out[:at]
+				c.truncate(at)
 				continue
 			}
 			n++
 			continue
 		}
 		if err != nil || s == nil {
-			c.out = c.out[:from]
+			c.truncate(from)
 			c.fail("UNBLOCKED the stream key no longer exists")
 			return true
 		}
 		g := s.Group(r.group)
 		if g == nil {
-			c.out = c.out[:from]
+			c.truncate(from)
 			c.fail("NOGROUP the consumer group this client was blocked on no longer exists")
 			return true
 		}
-		at := len(c.out)
+		at := c.end()
 		c.ofStream(key)
 		if c.readGroup(tx, r, i, s, g) {
 			n++
 		} else {
-			c.out = c.out[:at]
+			c.truncate(at)
 		}
 	}
 	if n == 0 {
@@ -628,7 +627,7 @@ func (c *conn) read(tx *db.Tx, r *reading) bool {
 	if c.proto == 3 {
 		kind = '%'
 	}
-	c.out = slices.Insert(c.out, from, append(strconv.AppendInt([]byte{kind}, int64(n), 10), '\r', '\n')...)
+	c.insertHead(from, kind, n)
 	return true
 }
 

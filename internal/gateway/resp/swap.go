@@ -74,7 +74,7 @@ func (c *conn) cancelSwap() {
 
 // answerSwap replies to SWAPDB. It never invites a retry of a swap that may have been done, since that would undo it.
 func (c *conn) answerSwap(reply string, err error) {
-	from := len(c.out)
+	from := c.end()
 	switch {
 	case err == nil && reply[0] == '-':
 		c.fail(reply[1:])
@@ -96,7 +96,7 @@ func (c *conn) answerSwap(reply string, err error) {
 		c.fail("ERR the databases were not swapped: " + oneLine(err.Error()))
 	}
 	if c.silent { // leaveFor does not drop the reply if there is a session at another server.
-		c.out = c.out[:from]
+		c.truncate(from)
 	}
 }
 

@@ -65,7 +65,7 @@ func (c *conn) sync(_ *db.Tx, _ [][]byte) {
 	ctx, cancel := context.WithCancel(s.life)
 	c.endFar = cancel // Closing the connection calls this.
 	context.AfterFunc(ctx, func() { _ = socket.Close() })
-	earlier, g, relayed, share := bytes.Clone(c.out[c.sent:]), guest{User: c.user, DB: c.dbName, Proto: 2}, c.relayed, c.mem.share
+	earlier, g, relayed, share := c.copyUnsent(), guest{User: c.user, DB: c.dbName, Proto: 2}, c.relayed, c.mem.share
 	c.leaveFor(func() func() {
 		claim := share.Claim()
 		defer claim.Release()

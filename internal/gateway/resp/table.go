@@ -1,6 +1,9 @@
 package resp
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // commandTable returns the commands by name, and with their subcommands by id.
 func commandTable() (table map[string]*command, byID []*command) {
@@ -9,9 +12,15 @@ func commandTable() (table map[string]*command, byID []*command) {
 		byID = append(byID, &command{commandRow: row, id: len(byID)})
 		return byID[len(byID)-1]
 	}
-	for _, list := range [][]commandRow{stringCommands(), bitCommands(), keyCommands(), listCommands(), hashCommands(), fieldCommands(), setCommands(), zsetCommands(), geoCommands(), hllCommands(), streamCommands(), scriptCommands(), serverCommands(), pubsubCommands(), transferCommands(), swapCommands()} {
-		for _, row := range list {
-			row.flags |= spaceFlags(row.name) | lookupFlags(row)
+	for _, group := range []struct {
+		flags flags
+		rows  []commandRow
+	}{
+		{onData, slices.Concat(stringCommands(), bitCommands(), keyCommands(), listCommands(), hashCommands(), fieldCommands(), setCommands(), zsetCommands(), geoCommands(), hllCommands(), streamCommands())},
+		{0, slices.Concat(scriptCommands(), serverCommands(), pubsubCommands(), transferCommands(), swapCommands())},
+	} {
+		for _, row := range group.rows {
+			row.flags |= group.flags | spaceFlags(row.name) | lookupFlags(row) | limitFlags(row.name)
 			table[row.name] = add(row)
 		}
 	}

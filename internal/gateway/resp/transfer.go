@@ -46,7 +46,7 @@ func (c *conn) sendString(tx *db.Tx, key []byte, from, to int64) {
 
 // sendPart reads and sends more of a reply, if all before has left.
 func (c *conn) sendPart() {
-	if c.away || c.in || c.leaving || len(c.out) > 0 || c.mem.stop != nil || c.closed {
+	if c.away || c.in || c.leaving || c.end() > 0 || c.mem.stop != nil || c.closed {
 		return
 	}
 	if !c.reserve(partBytes, func(error) { c.close() }) { // the protocol cannot refuse in the middle of a reply

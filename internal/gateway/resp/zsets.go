@@ -318,6 +318,7 @@ func (c *conn) query(tx *db.Tx, q zquery, from, to []byte) (list []pair, ok bool
 		if q.limit >= 0 && int64(len(list)) >= q.limit {
 			return false
 		}
+		tx.Hold(len(m))
 		list = append(list, pair{m, s})
 		return true
 	}
@@ -413,7 +414,7 @@ func (c *conn) zrange(tx *db.Tx, a [][]byte) {
 // nameOf returns the name of the command that a calls.
 func (c *conn) nameOf(a [][]byte) string { return c.l.s.find(a[0]).name }
 
-// pairs answers with members, and their scores if wanted.
+// pairs answers with members, and their scores if wanted. It frees each as the reply grows.
 func (c *conn) pairs(list []pair, scores bool) {
 	nested := scores && c.proto == 3
 	if scores && !nested {
@@ -421,8 +422,8 @@ func (c *conn) pairs(list []pair, scores bool) {
 	} else {
 		c.array(len(list))
 	}
-	for _, p := range list {
-		if nested {
+	for i, p := range list {
+		if list[i].member = nil; nested {
 			c.array(2)
 		}
 		c.bulk(p.member)
@@ -453,18 +454,33 @@ func (c *conn) storePairs(tx *db.Tx, key []byte, list []pair) {
 }
 
 func (c *conn) zremrange(tx *db.Tx, a [][]byte) {
-	q := zquery{key: a[1], limit: -1, by: 'r'}
+	var n int64
+	var err error
 	switch {
 	case is(a[0], "zremrangebyscore"):
-		q.by = 's'
-	case is(a[0], "zremrangebylex"):
-		q.by = 'l'
-	}
-	if list, ok := c.query(tx, q, a[2], a[3]); ok {
-		for _, p := range list {
-			tx.ZRem(a[1], p.member)
+		low, high, ok := c.scoreRange(a[2], a[3])
+		if !ok {
+			return
 		}
-		c.int(int64(len(list)))
+		n, err = tx.ZRemScores(a[1], low, high)
+	case is(a[0], "zremrangebylex"):
+		low, high, empty, ok := c.nameRange(a[2], a[3])
+		if !ok {
+			return
+		}
+		if empty {
+			high = db.Bound{Name: []byte{}, Open: true}
+		}
+		n, err = tx.ZRemNames(a[1], low, high)
+	default:
+		start, stop, ok := c.ends(a[2], a[3])
+		if !ok {
+			return
+		}
+		n, err = tx.ZRemRanks(a[1], start, stop)
+	}
+	if c.succeeded(err) {
+		c.int(n)
 	}
 }
 
@@ -475,6 +491,7 @@ func popPairs(tx *db.Tx, key []byte, highest bool, n int64) ([]pair, error) {
 	}
 	var list []pair
 	err := tx.ZRanks(key, 0, n-1, highest, func(m []byte, s db.Score) bool {
+		tx.Hold(len(m))
 		list = append(list, pair{m, s})
 		return true
 	})

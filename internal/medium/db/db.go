@@ -34,6 +34,9 @@ type DB struct {
 
 	olderServers, noPacking func() bool // see Options
 
+	pointDeletes int64 // This is Options.MaxPointDeletes or its default.
+	maxUnitBytes int   // This is Options.MaxUnitBytes or its default.
+
 	turn sync.Mutex // held by whoever uses the fields below
 	tx   Tx         // of the turns, with its cache of records
 	txns map[*Txn]struct{}
@@ -128,11 +131,14 @@ func (db *DB) entered() *Tx {
 func (tx *Tx) Unit() {
 	tx.wrote, tx.drawn, tx.removedFields = false, 0, 0
 	tx.cold = max(tx.cold-1, 0)
+	if tx.txn == nil && !tx.tentative {
+		tx.usage = usage{}
+	}
 	tx.Next()
 }
 
 // Next says that another command of the same unit follows.
-func (tx *Tx) Next() { tx.told = Event{} }
+func (tx *Tx) Next() { tx.told, tx.usage.gathered = Event{}, 0 }
 
 // Leave ends the turn. What was learned in it may be told to others, and changes
 // acknowledged, when Sync has returned nil for the Mark.
@@ -245,7 +251,7 @@ func (db *DB) commit() {
 // call after the turn, so that the next turns run while Pebble enters those records.
 func (tx *Tx) enqueue() (b *pebble.Batch, apply func() error) {
 	worthwhile := len(tx.dirty) >= queueRecords && tx.size-tx.appliedSize <= maxQueuedBytes
-	if !worthwhile || tx.cleared || tx.db.index.MayStall() {
+	if !worthwhile || tx.cleared || len(tx.removed) > 0 || tx.db.index.MayStall() {
 		return tx.apply(true), nil
 	}
 	if tx.writes == nil {

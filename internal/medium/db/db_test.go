@@ -109,7 +109,7 @@ func TestKinds(t *testing.T) {
 // A list behaves as a slice does, whatever is done to it.
 func TestListModel(t *testing.T) {
 	tiertest.Standard(t)
-	d := openOn(t, vfs.NewMem(), db.Options{})
+	d := openOn(t, vfs.NewMem(), db.Options{MaxPointDeletes: 2})
 	seed := tiertest.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	var want []string

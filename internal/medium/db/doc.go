@@ -56,6 +56,8 @@
 //	    before it changes anything (Admit); deletions only need Prepare.
 //	T8  No reader sees a field whose time has passed, nor a hash that has only such,
 //	    whether or not they are removed yet. Their removal is bounded in each unit.
+//	T9  A unit that can be rolled back takes a limited amount of memory, beside its largest
+//	    value. One that needs more fails with ErrMemory and changes nothing (limit.go).
 //
 // Locks: Txn.mu, then DB.turn, then DB.groups; neither is held while waiting for a disk, except
 // that a turn reads from Pebble what nobody has read ahead, and may first wait for a long batch

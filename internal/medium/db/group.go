@@ -143,6 +143,7 @@ func (g *Group) Consumers() (list []*Consumer) {
 func (g *Group) DropConsumer(m *Consumer) {
 	var ids []StreamID
 	g.DeliveriesTo(m, StreamID{}, MaxStreamID(), func(id StreamID, _ Delivery) bool {
+		g.s.tx.Hold(0)
 		ids = append(ids, id)
 		return true
 	})

@@ -61,6 +61,7 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 		it.on = p.First()
 	}
 	tx.gaps.note(p, lo, hi, back)
+	it.skipRemoved()
 	return it
 }
 
@@ -159,6 +160,9 @@ func (it *iter) next() bool {
 			} else {
 				it.on = it.p.Next()
 			}
+			if len(it.tx.removed) > 0 {
+				it.skipRemoved()
+			}
 		}
 		if len(it.over) == 0 {
 			if !it.on {
@@ -231,7 +235,13 @@ func (tx *Tx) elements(w *row, from, to Bound, back bool) *iter {
 // walkNames walks over keys with a prefix. The range goes from the lower bound to
 // the upper one in either direction.
 func (tx *Tx) walkNames(prefix []byte, low, high Bound, back bool) *iter {
-	lo, hi := prefix, after(prefix)
+	lo, hi := nameRange(prefix, low, high)
+	return tx.walk(lo, hi, back)
+}
+
+// nameRange returns the storage keys [lo, hi) of the names between two bounds.
+func nameRange(prefix []byte, low, high Bound) (lo, hi []byte) {
+	lo, hi = prefix, after(prefix)
 	if low.Name != nil {
 		lo = append(bytes.Clone(prefix), low.Name...)
 		if low.Open {
@@ -247,5 +257,5 @@ func (tx *Tx) walkNames(prefix []byte, low, high Bound, back bool) *iter {
 	if bytes.Compare(lo, hi) > 0 {
 		lo = hi
 	}
-	return tx.walk(lo, hi, back)
+	return lo, hi
 }

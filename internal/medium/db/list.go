@@ -3,6 +3,7 @@ package db
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 )
 
 // Places of a list's elements are consecutive, so both ends and every index are
@@ -187,9 +188,13 @@ func (tx *Tx) Trim(key []byte, start, stop int64) error {
 	return nil
 }
 
-// delPlaces removes the elements at the places [from, to). It reads one in sampleEvery, whose
+// delPlaces removes the elements at the places [from, to). Of a few it reads one in sampleEvery, whose
 // size stands for the following in the estimate of garbage.
 func (tx *Tx) delPlaces(w *row, from, to int64) {
+	if to-from > tx.db.pointDeletes {
+		tx.deleteRange(tx.placeKey(w, from), tx.placeKey(w, to), to-from)
+		return
+	}
 	const sampleEvery = 64
 	var size uint32
 	for place := from; place < to; place++ {
@@ -213,17 +218,14 @@ func (tx *Tx) Remove(key []byte, n int64, text []byte) (int64, error) {
 	}
 	r, _ := tx.get(List, key)
 	w := r.row
-	gone := make(map[int64]bool, len(at))
-	first, last := at[0], at[0]
-	for _, i := range at {
-		gone[i] = true
-		first, last = min(first, i), max(last, i)
-	}
+	slices.Sort(at)
+	first, last := at[0], at[len(at)-1]
 	// What is between the first gap and the nearer end moves up to close it.
 	removed := int64(len(at))
 	var kept []Value
 	keep := func(i int64, v Value) bool {
-		if !gone[i] {
+		if _, gone := slices.BinarySearch(at, i); !gone {
+			tx.Hold(len(v))
 			kept = append(kept, v)
 		}
 		return true
@@ -266,7 +268,9 @@ func (tx *Tx) Position(key, text []byte, n, skip, limit int64) ([]int64, error) 
 	tx.each(r.row, 0, r.row.count-1, back, func(i int64, v Value) bool {
 		if bytes.Equal(v.Text(), text) {
 			if skip--; skip < 0 {
-				at = append(at, i)
+				if at = append(at, i); len(at)%4 == 0 { // Four indexes take about as much as an element.
+					tx.Hold(0)
+				}
 			}
 		}
 		looked++
@@ -292,7 +296,7 @@ func (tx *Tx) Insert(key []byte, before bool, pivot []byte, v Value) (int64, err
 		i++
 	}
 	var moved []Value
-	keep := func(_ int64, v Value) bool { moved = append(moved, v); return true }
+	keep := func(_ int64, v Value) bool { tx.Hold(len(v)); moved = append(moved, v); return true }
 	if i < w.count-i {
 		tx.each(w, 0, i-1, false, keep)
 		w.head--

@@ -120,6 +120,7 @@ func (tx *Tx) cutUp(r *rec) {
 	tx.atLeast(formatLong)
 	w, text := r.row, r.row.val.Text()
 	w.id, w.count, w.val = tx.newID(r), int64(len(text)), Value{w.val[0]}
+	tx.exemptString(w.count)
 	for i := range pieces(w.count) {
 		tx.put(tx.blindAt(w, i), text[i*pieceBytes:min((i+1)*pieceBytes, w.count)])
 	}
@@ -156,6 +157,7 @@ func (tx *Tx) readPieces(w *row, p []byte, from int64) {
 
 // writePieces puts a copy of p at a byte of a long string.
 func (tx *Tx) writePieces(w *row, p []byte, at int64) {
+	tx.exemptString(int64(len(p)))
 	for len(p) > 0 {
 		i, skip := at/pieceBytes, int(at%pieceBytes)
 		n := min(len(p), pieceBytes-skip)

@@ -2,6 +2,7 @@ package db
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,10 @@ type Options struct {
 	NoPacking func() bool
 	// Memory is shared by the databases of a process; nil gives this one its own.
 	Memory *Memory
+	// MaxPointDeletes is how many elements of a range are deleted one by one; 0 is the default.
+	MaxPointDeletes int64
+	// MaxUnitBytes is the memory that a unit may take before it fails with ErrMemory; 0 leaves it to Memory.
+	MaxUnitBytes int
 	// Clock returns ms since 1970; nil is the machine's.
 	Clock func() int64
 	// Unconfirmed is clock.Reading.Unconfirmed. Keys that expire at those times are hidden, but not removed. It may be nil.
@@ -75,6 +80,7 @@ func open(ctx context.Context, vol *volume.Volume, o Options, openIndex func(peb
 		db.memory = NewMemory(96 << 20)
 		defer db.memory.Close() // the index keeps a reference
 	}
+	db.pointDeletes, db.maxUnitBytes = cmp.Or(o.MaxPointDeletes, sweepPoints), cmp.Or(o.MaxUnitBytes, db.memory.unit)
 	table := db.memory.index.MinMemtable() // for what is read from a version's log
 	db.giveTable = func() {}
 	if !db.version {

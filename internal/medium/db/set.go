@@ -39,6 +39,7 @@ func (tx *Tx) SHas(key, member []byte) (bool, error) {
 func (tx *Tx) Members(kind Kind, key []byte) ([][]byte, error) {
 	var list [][]byte
 	err := tx.Each(kind, key, Bound{}, Bound{}, false, func(name []byte, _ Value) bool {
+		tx.Hold(len(name))
 		list = append(list, name)
 		return true
 	})
@@ -54,6 +55,9 @@ func (tx *Tx) Random(kind Kind, key []byte, n int, rng *rand.Rand) (names [][]by
 	}
 	w := r.row
 	w.whole = true
+	for range min(int64(n), w.count) { // The choice takes memory before any element is read.
+		tx.Hold(0)
+	}
 	if tx.mayBeOverdue(w) {
 		names, values = tx.randomFields(w, n, rng)
 		return names, values, nil
@@ -64,6 +68,7 @@ func (tx *Tx) Random(kind Kind, key []byte, n int, rng *rand.Rand) (names [][]by
 			name := tx.nameAt(prefixElement, w, int64(rank))
 			names = append(names, name)
 			values = append(values, tx.element(w, name).val)
+			tx.Hold(len(name) + len(values[len(values)-1]))
 		}
 		return names, values, nil
 	}
@@ -71,6 +76,7 @@ func (tx *Tx) Random(kind Kind, key []byte, n int, rng *rand.Rand) (names [][]by
 	defer it.close()
 	for i := 0; len(pick) > 0 && it.next(); i++ {
 		if i == pick[0] {
+			tx.Hold(len(it.key) + len(it.val))
 			names = append(names, append([]byte{}, it.key[9:]...))
 			values = append(values, append(Value(nil), it.val...))
 			pick = pick[1:]

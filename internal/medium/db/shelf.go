@@ -25,6 +25,8 @@ type shelf struct {
 	records int    // in all of them
 	known   known
 
+	stale map[string]uint64 // The records of these collections are invalid below a place.
+
 	prefetched uint64 // The compiler would drop the loads of prefetch if their sum went nowhere.
 }
 
@@ -81,6 +83,10 @@ func (s *shelf) find(key []byte, h uint64) (*uint64, []byte) {
 		}
 		r := s.at(slot)
 		if r != nil && int(binary.NativeEndian.Uint16(r)) == len(key) && string(r[4:4+len(key)]) == string(key) {
+			if len(s.stale) > 0 && slot&(1<<placeBits-1) < s.stale[string(groupOf(key))] {
+				slots[i] = 0
+				continue
+			}
 			return &slots[i], r
 		}
 	}
@@ -219,8 +225,24 @@ func (s *shelf) move(i int) {
 	clear(s.old[i : i+bucket])
 }
 
+// invalidate forgets the records of the collection with this prefix.
+func (s *shelf) invalidate(prefix []byte) {
+	const maxStale = 4096
+	if len(s.stale) == maxStale {
+		s.clear()
+	}
+	if len(s.chunks) == 0 {
+		return
+	}
+	if s.stale == nil {
+		s.stale = make(map[string]uint64)
+	}
+	s.stale[string(prefix)] = s.first + uint64(len(s.chunks)-1)*shelfChunk + uint64(s.used)
+}
+
 // clear forgets all records and gives the memory back.
 func (s *shelf) clear() {
 	s.memory.shelved.Add(-s.bytes())
 	s.slots, s.old, s.chunks, s.first, s.used, s.records = nil, nil, nil, 0, 0, 0
+	s.stale = nil
 }

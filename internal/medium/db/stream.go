@@ -209,8 +209,11 @@ func (s *Entries) Trim(t Trim) int64 {
 	n := w.count - t.Keep
 	if t.Keep < 0 {
 		n = 0
-		if t.Min != (StreamID{}) {
-			s.tx.eachID(w.id, StreamID{}, t.Min.Prev(), false, func(StreamID, []byte) bool { n++; return t.Node == 0 || n != t.Limit })
+		if t.Node == 0 || t.Limit == 0 {
+			prefix := s.prefix()
+			n = s.tx.countRange(prefix, prefix, t.Min.append(s.prefix()), w.count)
+		} else if t.Min != (StreamID{}) {
+			s.tx.eachID(w.id, StreamID{}, t.Min.Prev(), false, func(StreamID, []byte) bool { n++; return n != t.Limit })
 		}
 	}
 	if t.Node > 0 {
@@ -225,15 +228,38 @@ func (s *Entries) Trim(t Trim) int64 {
 	if n <= 0 {
 		return 0
 	}
-	gone := make([]StreamID, 0, n)
-	s.tx.eachID(w.id, StreamID{}, MaxStreamID(), false, func(id StreamID, _ []byte) bool {
-		gone = append(gone, id)
-		return int64(len(gone)) < n
-	})
-	for _, id := range gone {
-		s.tx.del(s.blind(id))
+	if n > s.tx.db.pointDeletes {
+		s.tx.deleteRange(s.First().append(s.prefix()), s.keyAt(n), n)
+	} else {
+		gone := make([]StreamID, 0, n)
+		s.tx.eachID(w.id, StreamID{}, MaxStreamID(), false, func(id StreamID, _ []byte) bool {
+			gone = append(gone, id)
+			return int64(len(gone)) < n
+		})
+		for _, id := range gone {
+			s.tx.del(s.blind(id))
+		}
 	}
-	w.count -= int64(len(gone))
+	w.count -= n
 	s.tx.changed(s.r, 't', "xtrim")
-	return int64(len(gone))
+	return n
+}
+
+// prefix returns the beginning of the entries' storage keys, in new memory.
+func (s *Entries) prefix() []byte { return append(collection(nil, prefixElement, s.r.row.id), ofEntry) }
+
+// keyAt returns a storage key with exactly n entries before it. It walks from the nearer end.
+func (s *Entries) keyAt(n int64) []byte {
+	if n == s.Len() {
+		return after(s.prefix())
+	}
+	id, steps, back := StreamID{}, n+1, n > s.Len()/2
+	if back {
+		steps = s.Len() - n
+	}
+	s.tx.eachID(s.r.row.id, StreamID{}, MaxStreamID(), back, func(at StreamID, _ []byte) bool {
+		id, steps = at, steps-1
+		return steps > 0
+	})
+	return id.append(s.prefix())
 }

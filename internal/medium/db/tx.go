@@ -32,6 +32,9 @@ type Tx struct {
 	dirty  []*rec
 	order  []*rec // the first ones of dirty by key
 
+	removed []keyRange // The next batch deletes these ranges.
+	usage   usage
+
 	wrote     bool   // whether the unit has changed anything yet
 	drawn     uint64 // the unit's sequence number; 0 before its first change
 	counters  counters
@@ -191,7 +194,7 @@ func (tx *Tx) fetch(key []byte) []byte {
 	if tx.db.failure.Load() != nil {
 		return nil // the index may be closed
 	}
-	if tx.hidden(key) {
+	if tx.hidden(key) || len(tx.removed) > 0 && tx.rangeOf(key) >= 0 {
 		return nil
 	}
 	if tx.shelf != nil {
@@ -244,6 +247,11 @@ func (tx *Tx) markDirty(r *rec) {
 	if !r.dirty {
 		r.dirty, r.saved = true, tx.undo.unit
 		tx.dirty = append(tx.dirty, r)
+		size := len(r.key) + len(r.val) + recCost
+		if r.row != nil {
+			size += r.row.bytes()
+		}
+		tx.holdChange(size)
 	}
 }
 
@@ -276,6 +284,9 @@ func (tx *Tx) put(r *rec, val []byte) {
 func (tx *Tx) del(r *rec) {
 	if len(tx.db.ranks) > 0 && tx.txn == nil && (r.val != nil || r.key[0] == prefixScore) {
 		tx.db.moved(r.key, -1) // a score's record is there, whether we have read it or not
+	}
+	if !r.dirty {
+		tx.holdChange(len(r.val)) // The caller may still have the value.
 	}
 	r.val = nil
 	tx.touch(r)
@@ -408,14 +419,9 @@ func (tx *Tx) drop(r *rec) {
 	}
 	if w.kind != String && w.packed == nil && w.count+w.groups() > 0 {
 		tx.litter(w.id, w.kind, w.count+w.groups())
-		if len(tx.db.ranks) > 0 && tx.txn == nil {
-			delete(tx.db.ranks, string(collection(nil, prefixElement, w.id)))
-			delete(tx.db.ranks, string(collection(nil, prefixScore, w.id)))
-		}
 	}
 	if w.times.count > 0 {
 		tx.litter(w.timesID(), ZSet, w.times.count)
-		tx.forgetTimeRanks(w)
 	}
 	tx.counters.keys[w.kind]--
 	*w = row{indexed: w.indexed, dueIndexed: w.dueIndexed, whole: true}
@@ -429,6 +435,10 @@ func (tx *Tx) litter(id uint64, kind Kind, count int64) {
 	g := tx.blind(collection(tx.key[:0], prefixGarbage, id))
 	tx.put(g, binary.AppendVarint([]byte{byte(kind)}, count))
 	if tx.txn == nil { // a transaction does not have the turn, and does all again at its commit
+		if len(tx.db.ranks) > 0 {
+			delete(tx.db.ranks, string(collection(nil, prefixElement, id)))
+			delete(tx.db.ranks, string(collection(nil, prefixScore, id)))
+		}
 		tx.db.pending.forget(id)
 		tx.db.sweepBy(tx.now + litterFor.Milliseconds())
 	}
@@ -568,6 +578,7 @@ func (tx *Tx) build(sync bool) *pebble.Batch {
 	if tx.cleared {
 		tx.writeClear(b)
 	}
+	tx.writeRanges(b)
 	for i, r := range tx.dirty {
 		if b.Len() > maxBatch {
 			db.fail(fmt.Errorf("changes of more than %d MiB in one transaction: %w", maxBatch>>20, atoll.ErrTooLarge))

@@ -122,8 +122,8 @@ func (t *Txn) Run(fn func(*Tx) error) error {
 	}
 	t.tx.Unit()
 	t.tx.now = t.db.clock()
-	if err := t.tx.call(fn); err != nil {
-		if t.tx.wrote && t.db.Err() == nil {
+	if err := t.tx.limited(limitChanges, func() error { return t.tx.call(fn) }); err != nil {
+		if t.tx.wrote && t.db.Err() == nil && !t.tx.usage.torn {
 			t.redo()
 		}
 		return err
@@ -137,6 +137,9 @@ func (t *Txn) Run(fn func(*Tx) error) error {
 
 // fits fails if the transaction has more in memory than it may.
 func (t *Txn) fits() error {
+	if t.tx.usage.torn {
+		return ErrMemory
+	}
 	if t.tx.size > txnMost {
 		return fmt.Errorf("transaction has read and written more than %d MB: %w", txnMost>>20, atoll.ErrTooLarge)
 	}
@@ -152,7 +155,10 @@ func (t *Txn) redo() {
 			t.seen[r.key] = s
 		}
 	}
-	t.tx.dirty, t.tx.order, t.tx.counters.keys = nil, nil, t.keys
+	for _, k := range t.tx.removed {
+		t.tx.forgetRange(k)
+	}
+	t.tx.dirty, t.tx.order, t.tx.removed, t.tx.counters.keys = nil, nil, nil, t.keys
 	size := t.tx.size
 	for _, fn := range t.fns {
 		_ = t.tx.call(fn) // it has succeeded on the same snapshot
@@ -170,7 +176,7 @@ func (t *Txn) Commit(ctx context.Context) error {
 		defer t.mu.Unlock()
 		return t.over
 	}
-	if len(t.fns) == 0 { // it has only read, all at one moment
+	if len(t.fns) == 0 && !t.tx.usage.torn { // it has only read, all at one moment
 		t.mu.Unlock()
 		t.finish(ErrTxDone)
 		return t.db.Err()
@@ -193,6 +199,7 @@ func (t *Txn) Commit(ctx context.Context) error {
 		}
 		return tx.Whole(func() error {
 			for _, fn := range fns {
+				tx.usage.gathered = 0
 				if err := fn(tx); err != nil {
 					return fmt.Errorf("commit: %v: %w", err, atoll.ErrConflict)
 				}

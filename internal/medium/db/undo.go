@@ -66,7 +66,7 @@ func (tx *Tx) Whole(fn func() error) error {
 		tx.tentative, tx.withheld = false, nil
 		u.forget()
 	}()
-	err := fn()
+	err := tx.limited(limitChanges, fn)
 	if err == nil {
 		tx.db.publish(tx.withheld...)
 		return nil
@@ -81,7 +81,7 @@ func (tx *Tx) Whole(fn func() error) error {
 // their batch is written, so Fits is right only if the pending ones cannot fill the volume.
 func (tx *Tx) mayShareBatch() bool {
 	return len(tx.dirty) <= maxUndoRecords && tx.size-tx.appliedSize <= maxUndoBytes && !tx.cleared &&
-		tx.undo.unit != 0 && tx.db.fits(tx.admitted+2*maxUndoBytes)
+		len(tx.removed) == 0 && tx.undo.unit != 0 && tx.db.fits(tx.admitted+2*maxUndoBytes)
 }
 
 // rollBackUnit restores the records in memory to their state before the unit.
@@ -89,6 +89,13 @@ func (tx *Tx) rollBackUnit() {
 	u := &tx.undo
 	if tx.txn == nil {
 		tx.forgetUnitIndexes()
+	}
+	if tx.usage.torn {
+		clear(tx.db.ranks)
+		tx.db.pending = pendingIndexes{}
+	}
+	if tx.usage.torn || len(tx.removed) > 0 { // Records that are not dirty may be wrong too.
+		clear(tx.recs)
 	}
 	if tx.cleared { // The records that were read since the clear are wrong too.
 		clear(tx.recs)
@@ -112,7 +119,7 @@ func (tx *Tx) rollBackUnit() {
 			}
 		}
 	}
-	tx.cleared, tx.nextOverdue, tx.order = false, nil, nil
+	tx.cleared, tx.nextOverdue, tx.order, tx.removed, tx.usage = false, nil, nil, nil, usage{}
 }
 
 // forgetUnitIndexes drops the indexes in memory that have followed the unit's changes. The others stay, because

@@ -13,5 +13,6 @@ func (db *DB) Work() int64 {
 // stepsOf returns how many records and tombstones an iterator has stepped over.
 func stepsOf(p *pebble.Iterator) int {
 	s := p.Stats()
-	return s.ForwardStepCount[pebble.InternalIterCall] + s.ReverseStepCount[pebble.InternalIterCall]
+	return s.ForwardStepCount[pebble.InternalIterCall] + s.ReverseStepCount[pebble.InternalIterCall] +
+		int(s.InternalStats.PointsCoveredByRangeTombstones)
 }

@@ -5,10 +5,6 @@ import "slices"
 // zfromOtherEnd is ZRanks for a range near the end opposite to where ranks start, such as the oldest members
 // of a queue that keeps its newest n.
 func (tx *Tx) zfromOtherEnd(key []byte, start, stop, n int64, back bool, fn func(member []byte, s Score) bool) error {
-	type scored struct {
-		member []byte
-		score  Score
-	}
 	var found []scored
 	rank := n
 	err := tx.ZScores(key, MinScore, MaxScore, !back, func(m []byte, s Score) bool {

@@ -1,0 +1,107 @@
+package db
+
+import (
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+)
+
+// A unit's changes stay in memory until they are one batch, and some commands gather elements before they use them.
+// Both count against one limit. What exceeds it is aborted by a panic, which ends in Whole, Reading or Txn.Run. So
+// only work that can be rolled back, or that changes nothing, is limited.
+
+// ErrMemory says that a command would have needed too much memory, and has changed nothing.
+var ErrMemory = fmt.Errorf("the command needs more memory than the server's budget allows; do it in parts, or raise --memory: %w",
+	atoll.ErrTooLarge)
+
+// Aborted is the value of the panic that ends limited work. Whoever recovers it must end the unit with Err.
+type Aborted struct{ Err error }
+
+// limitMode says what may be aborted.
+type limitMode uint8
+
+const (
+	unlimited limitMode = iota
+	limitReads
+	limitChanges
+)
+
+// elementCost is about what a gathered element takes beside its bytes.
+const elementCost = 48
+
+// usage is the memory that counts against the limit.
+type usage struct {
+	mode     limitMode
+	changed  int  // The unit's changed records take so many bytes.
+	gathered int  // The command has gathered so many bytes.
+	largest  int  // The largest single value is exempt.
+	torn     bool // A change was aborted, so records may differ from the index without being dirty.
+}
+
+// MaxBytes returns how much memory a unit may take, apart from its largest value.
+func (tx *Tx) MaxBytes() int { return tx.db.maxUnitBytes }
+
+// Hold counts an element of so many bytes that the command keeps until it ends, and may abort it.
+func (tx *Tx) Hold(bytes int) {
+	tx.usage.gathered += bytes + elementCost
+	tx.checkLimit(bytes)
+}
+
+// holdChange counts the bytes of a changed record, and may abort the unit.
+func (tx *Tx) holdChange(bytes int) {
+	if tx.usage.mode == limitChanges {
+		tx.usage.changed += bytes
+		tx.checkLimit(bytes)
+	}
+}
+
+// checkLimit aborts work that is over the limit, after it has taken up a value of so many bytes.
+func (tx *Tx) checkLimit(value int) {
+	u := &tx.usage
+	if u.largest = max(u.largest, value); max(u.changed-u.largest, 0)+max(u.gathered-u.largest, 0) > tx.db.maxUnitBytes {
+		tx.Abort(ErrMemory)
+	}
+}
+
+// exemptString lets the pieces of a long string count as one value.
+func (tx *Tx) exemptString(bytes int64) {
+	tx.usage.largest = max(tx.usage.largest, int(bytes+pieces(bytes)*2*recCost))
+}
+
+// Abortable reports whether Abort would end the command.
+func (tx *Tx) Abortable() bool { return tx.usage.mode != unlimited }
+
+// Abort makes the innermost Reading, Whole or Txn.Run return err. Outside of these it does nothing.
+func (tx *Tx) Abort(err error) {
+	if tx.Abortable() {
+		tx.usage.torn = tx.usage.torn || tx.usage.mode == limitChanges
+		panic(Aborted{err})
+	}
+}
+
+// Reading runs a command that changes nothing, and returns an error if it was aborted.
+func (tx *Tx) Reading(fn func()) error {
+	return tx.limited(limitReads, func() error { fn(); return nil })
+}
+
+func (tx *Tx) limited(mode limitMode, fn func() error) (err error) {
+	before, returned := tx.usage.mode, false
+	tx.usage.mode = mode
+	defer func() {
+		if tx.usage.mode = before; returned {
+			return
+		}
+		switch p := recover().(type) {
+		case nil: // The goroutine exits.
+		case Aborted:
+			err = p.Err
+		default:
+			panic(p)
+		}
+	}()
+	err = fn()
+	if returned = true; err == nil && mode == limitChanges && tx.usage.torn {
+		return ErrMemory
+	}
+	return err
+}
