@@ -464,7 +464,7 @@ func (b *Bulk) Finish() error {
 func (tx *Tx) forgetAll() {
 	tx.closeIdle()
 	clear(tx.recs)
-	clear(tx.gaps)
+	tx.gaps.clear()
 	tx.size, tx.appliedSize = 0, 0
 	if tx.writes != nil {
 		tx.writes.noteAll()

@@ -129,6 +129,9 @@ func (db *DB) entered() *Tx {
 // Unit says that what follows is another command: a crash may part it from what
 // was before.
 func (tx *Tx) Unit() {
+	if len(tx.wear.due) > 0 && !tx.tentative {
+		tx.rewriteWorn()
+	}
 	tx.wrote, tx.drawn, tx.removedFields = false, 0, 0
 	tx.cold = max(tx.cold-1, 0)
 	if tx.txn == nil && !tx.tentative {

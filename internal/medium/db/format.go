@@ -297,6 +297,14 @@ func collection(b []byte, prefix byte, id uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(b, prefix), id)
 }
 
+// collectionOf returns the id of the collection that a storage key belongs to, or 0.
+func collectionOf(key []byte) uint64 {
+	if len(groupOf(key)) != collectionPrefix {
+		return 0
+	}
+	return binary.BigEndian.Uint64(key[1:])
+}
+
 // after returns the first key that does not begin with p, which must not be all
 // 0xff.
 func after(p []byte) []byte {

@@ -2,30 +2,32 @@ package db
 
 import (
 	"bytes"
+	"slices"
+	"sort"
 
 	"github.com/cockroachdb/pebble/v2"
 )
 
 // Queues delete at one end of a collection and then look at that end again. Pebble keeps a tombstone for each
 // deleted record until it compacts them, and each walk would step over all of them. So a walk that has done
-// so records the gap, and later walks skip it.
+// so records the gap, and later walks skip it. A record that is put into a gap splits it until it is deleted again, as
+// the urgent jobs of a priority queue do.
 
 // gap is a range [from, to) of storage keys in which the index has no record. Changes that are not
 // applied yet do not count, so taking them back needs no care.
-type gap struct {
-	from, to []byte
-	worth    int // worth counts its tombstones, less those of the gaps that it was preferred to.
+type gap struct{ from, to []byte }
+
+// gaps holds the gaps of each group of records (groupOf), in order. No two of them touch.
+type gaps struct {
+	of    map[string][]gap // It is nil but in turns of the database itself.
+	count int
 }
 
-// gaps holds the gaps of each group of records (groupOf): one that a walk forwards has found, and one
-// that a walk backwards has.
-type gaps map[string]*[2]gap
-
 const (
-	minGapSteps = 8 // A gap with fewer tombstones is not worth recording.
-	maxGaps     = 1024
-	maxGapKey   = 256
-	maxGapWorth = 1 << 20 // The limit lets a gap go whose tombstones were compacted long ago.
+	minGapSteps  = 8 // A gap with fewer tombstones is not worth recording.
+	maxGaps      = 4096
+	maxGroupGaps = 64
+	maxGapKey    = 256
 )
 
 // groupOf returns the prefix that a storage key shares with the keys that are iterated with it, or nil if
@@ -41,22 +43,24 @@ func groupOf(key []byte) []byte {
 	return nil
 }
 
-// touches reports whether a key is in the gap or at its end.
-func (g gap) touches(key []byte) bool {
-	return g.from != nil && bytes.Compare(g.from, key) <= 0 && bytes.Compare(key, g.to) <= 0
+// touching returns the gaps list[i:j] that overlap [from, to) or are adjacent to it.
+func touching(list []gap, from, to []byte) (i, j int) {
+	i = sort.Search(len(list), func(i int) bool { return bytes.Compare(list[i].to, from) >= 0 })
+	j = i
+	for j < len(list) && bytes.Compare(list[j].from, to) <= 0 {
+		j++
+	}
+	return i, j
 }
 
 // narrow returns [lo, hi) without the gaps at its ends.
-func (all gaps) narrow(lo, hi []byte) (_, _ []byte) {
-	if two := all[string(groupOf(lo))]; two != nil {
-		for _, g := range two {
-			if g.touches(lo) {
-				lo = g.to
-			}
-			if g.touches(hi) {
-				hi = g.from
-			}
-		}
+func (all *gaps) narrow(lo, hi []byte) (_, _ []byte) {
+	list := all.of[string(groupOf(lo))]
+	if i, j := touching(list, lo, lo); i < j {
+		lo = list[i].to
+	}
+	if i, j := touching(list, hi, hi); i < j {
+		hi = list[i].from
 	}
 	if bytes.Compare(lo, hi) > 0 {
 		lo = hi
@@ -66,88 +70,90 @@ func (all gaps) narrow(lo, hi []byte) (_, _ []byte) {
 
 // note records the gap that an iterator skipped to reach the first record of [lo, hi), or the last if back is
 // set.
-func (all gaps) note(p *pebble.Iterator, lo, hi []byte, back bool) {
+func (all *gaps) note(p *pebble.Iterator, lo, hi []byte, back bool) {
 	group := groupOf(lo)
-	if all == nil || group == nil {
-		return
-	}
-	steps := stepsOf(p)
-	if steps < minGapSteps || p.Error() != nil {
+	if all.of == nil || group == nil || stepsOf(p) < minGapSteps || p.Error() != nil {
 		return
 	}
 	if p.Valid() && back {
-		lo = append(bytes.Clone(p.Key()), 0)
+		lo = successor(p.Key())
 	} else if p.Valid() {
 		hi = p.Key()
 	}
-	if max(len(lo), len(hi)) > maxGapKey || bytes.Compare(hi, after(group)) > 0 {
-		return
+	if max(len(lo), len(hi)) <= maxGapKey && bytes.Compare(hi, after(group)) <= 0 {
+		all.add(group, gap{bytes.Clone(lo), bytes.Clone(hi)})
 	}
-	two := all[string(group)]
-	if two == nil {
-		if len(all) == maxGaps {
-			clear(all)
-		}
-		two = new([2]gap)
-		all[string(group)] = two
-	}
-	side := 0
-	if back {
-		side = 1
-	}
-	two[side].offer(lo, hi, steps)
 }
 
-// offer extends the gap by another that touches it. Otherwise it keeps the one that saves more, so that a read in
-// the middle of a queue does not displace the gap at its end.
-func (g *gap) offer(from, to []byte, steps int) {
-	switch {
-	case g.touches(from) || g.touches(to):
-		if bytes.Compare(from, g.from) < 0 {
-			g.from = bytes.Clone(from)
-		}
-		if bytes.Compare(to, g.to) > 0 {
-			g.to = bytes.Clone(to)
-		}
-		g.worth = min(g.worth+steps, maxGapWorth)
-	case steps < g.worth:
-		g.worth -= steps
-	default:
-		*g = gap{bytes.Clone(from), bytes.Clone(to), min(steps, maxGapWorth)}
+// successor returns the first key after another, in new memory.
+func successor(key []byte) []byte { return append(slices.Clip(key), 0) }
+
+// add records a gap, and merges it with those that it touches.
+func (all *gaps) add(group []byte, g gap) {
+	list := all.of[string(group)]
+	i, j := touching(list, g.from, g.to)
+	if i < j && bytes.Compare(list[i].from, g.from) < 0 {
+		g.from = list[i].from
 	}
+	if i < j && bytes.Compare(list[j-1].to, g.to) > 0 {
+		g.to = list[j-1].to
+	}
+	all.replace(group, i, j, g)
+}
+
+// replace puts gaps in the place of a group's gaps from i to j. Of too many, those at the ends stay, where most walks begin.
+func (all *gaps) replace(group []byte, i, j int, with ...gap) {
+	old := all.of[string(group)]
+	list := slices.Replace(old, i, j, with...)
+	if len(list) > maxGroupGaps {
+		list = slices.Delete(list, maxGroupGaps/2, maxGroupGaps/2+1)
+	}
+	if all.count += len(list) - len(old); all.count > maxGaps {
+		all.clear()
+	} else if len(list) == 0 {
+		delete(all.of, string(group))
+	} else {
+		all.of[string(group)] = list
+	}
+}
+
+func (all *gaps) clear() {
+	clear(all.of)
+	all.count = 0
 }
 
 // forget drops the gaps of a collection.
-func (all gaps) forget(id uint64) {
-	var group [collectionPrefix]byte
-	delete(all, string(collection(group[:0], prefixElement, id)))
-	delete(all, string(collection(group[:0], prefixScore, id)))
+func (all *gaps) forget(id uint64) {
+	var buf [collectionPrefix]byte
+	for _, prefix := range []byte{prefixElement, prefixScore} {
+		group := collection(buf[:0], prefix, id)
+		all.count -= len(all.of[string(group)])
+		delete(all.of, string(group))
+	}
 }
 
-// fill shrinks the gaps that a batch puts records into. Each keeps the end where its walks begin.
-func (all gaps) fill(b *pebble.Batch) {
-	for r := b.Reader(); len(all) > 0; {
+// fill splits the gaps that a batch puts records into, and joins those between which it deletes the only record.
+func (all *gaps) fill(b *pebble.Batch) {
+	for r := b.Reader(); len(all.of) > 0; {
 		kind, key, _, ok, _ := r.Next() // A batch that was just built cannot be damaged.
 		if !ok {
 			return
 		}
-		if kind != pebble.InternalKeyKindSet {
-			continue
-		}
-		two := all[string(groupOf(key))]
-		if two == nil {
-			continue
-		}
-		for side := range two {
-			switch g := &two[side]; {
-			case !g.touches(key) || bytes.Equal(key, g.to):
-			case len(key) >= maxGapKey:
-				*g = gap{}
-			case side == 0:
-				g.to = bytes.Clone(key)
-			default:
-				g.from = append(bytes.Clone(key), 0)
+		group := groupOf(key)
+		list := all.of[string(group)]
+		i, j := touching(list, key, key)
+		switch {
+		case i == j || kind == pebble.InternalKeyKindRangeDelete:
+		case bytes.Equal(key, list[i].to):
+			if kind != pebble.InternalKeyKindSet && j < len(list) && bytes.Equal(list[j].from, successor(key)) {
+				all.replace(group, i, j+1, gap{list[i].from, list[j].to})
 			}
+		case kind != pebble.InternalKeyKindSet:
+		case len(key) >= maxGapKey:
+			all.replace(group, i, j)
+		default:
+			next := successor(key)
+			all.replace(group, i, j, gap{list[i].from, next[:len(key)]}, gap{next, list[i].to})
 		}
 	}
 }

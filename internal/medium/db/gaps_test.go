@@ -77,7 +77,7 @@ func TestWalksBesideGaps(t *testing.T) {
 		tx.Unit()
 		compare()
 	}
-	if len(tx.gaps) == 0 {
+	if len(tx.gaps.of) == 0 {
 		t.Error("no gap was noted")
 	}
 }

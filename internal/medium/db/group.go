@@ -68,6 +68,7 @@ func (g *Group) Save() {
 	v := binary.AppendUvarint(nil, g.id)
 	v = binary.AppendUvarint(binary.AppendUvarint(v, g.Last.Ms), g.Last.Seq)
 	g.s.tx.put(g.s.groupRec(g.Name), binary.AppendVarint(binary.AppendVarint(v, g.Read), g.Pending))
+	g.s.tx.checkWear(g.s.r, g.Name, g.id, g.Pending)
 }
 
 // Drop removes the group.

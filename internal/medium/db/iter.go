@@ -23,6 +23,7 @@ type iter struct {
 	val  []byte
 
 	batches uint64 // of tx, when p was opened
+	id      uint64 // of the collection, if it walks over one
 }
 
 // pair is a changed record; val is nil if it is removed.
@@ -54,7 +55,7 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 		tx.readFailed(fmt.Errorf("walk: %w", err))
 		return it
 	}
-	it.p, it.batches = p, tx.batches
+	it.p, it.batches, it.id = p, tx.batches, collectionOf(lo)
 	if back {
 		it.on = p.Last()
 	} else {
@@ -197,7 +198,10 @@ func (it *iter) close() {
 	if p == nil {
 		return
 	}
-	tx.work += int64(stepsOf(p))
+	steps := stepsOf(p)
+	if tx.work += int64(steps); steps > minGapSteps {
+		tx.wear.add(it.id, wastedSteps(p, steps))
+	}
 	switch it.p = nil; {
 	case tx == &tx.db.tx && tx.idle == nil && it.batches == tx.batches && p.Error() == nil:
 		tx.idle = p

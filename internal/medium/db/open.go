@@ -92,7 +92,10 @@ func open(ctx context.Context, vol *volume.Volume, o Options, openIndex func(peb
 		return nil, err
 	}
 	db.index = index
-	db.tx = Tx{db: db, base: index, recs: make(map[string]*rec), shelf: newShelf(db.memory), gaps: gaps{}}
+	db.tx = Tx{db: db, base: index, recs: make(map[string]*rec), shelf: newShelf(db.memory), gaps: gaps{of: map[string][]gap{}}}
+	if !db.version {
+		db.tx.wear.of = map[uint64]waste{}
+	}
 	if err := db.load(o); err != nil {
 		db.giveTable()
 		return nil, errors.Join(err, index.Close(ctx))

@@ -48,7 +48,8 @@ type Tx struct {
 	work int64 // see DB.Work
 
 	firstRow firstRow
-	gaps     gaps             // nil but in turns of the database itself
+	gaps     gaps
+	wear     wear
 	idle     *pebble.Iterator // of the last walk in this turn, if the index has not changed since
 	batches  uint64           // counts such changes
 
@@ -432,6 +433,7 @@ func (tx *Tx) drop(r *rec) {
 // litter has the sweeper remove the elements of a collection, about count.
 func (tx *Tx) litter(id uint64, kind Kind, count int64) {
 	tx.gaps.forget(id)
+	delete(tx.wear.of, id)
 	g := tx.blind(collection(tx.key[:0], prefixGarbage, id))
 	tx.put(g, binary.AppendVarint([]byte{byte(kind)}, count))
 	if tx.txn == nil { // a transaction does not have the turn, and does all again at its commit
@@ -478,6 +480,8 @@ func (tx *Tx) changed(r *rec, class byte, event string) {
 	if r.row.kind > String && r.row.count == 0 && r.row.kind != Stream {
 		tx.drop(r)
 		tx.event('g', "del", r)
+	} else if len(tx.wear.of) > 0 && r.row.kind > String {
+		tx.checkWear(r, nil, r.row.id, r.row.records())
 	}
 }
 

@@ -53,13 +53,13 @@ func (u *undo) forget() {
 // Whole runs fn, which may have many commands, as one unit that is rolled back if fn returns an error. It
 // must not be part of another unit.
 func (tx *Tx) Whole(fn func() error) error {
+	tx.Unit()
 	u := &tx.undo
 	u.unit++
 	if len(tx.dirty) > 0 && !tx.mayShareBatch() {
 		tx.apply(false)
 	}
 	u.earlier = len(tx.dirty)
-	tx.Unit()
 	before := tx.counters
 	tx.tentative = true
 	defer func() {
@@ -120,6 +120,7 @@ func (tx *Tx) rollBackUnit() {
 		}
 	}
 	tx.cleared, tx.nextOverdue, tx.order, tx.removed, tx.usage = false, nil, nil, nil, usage{}
+	tx.wear.due = nil
 }
 
 // forgetUnitIndexes drops the indexes in memory that have followed the unit's changes. The others stay, because

@@ -16,3 +16,9 @@ func stepsOf(p *pebble.Iterator) int {
 	return s.ForwardStepCount[pebble.InternalIterCall] + s.ReverseStepCount[pebble.InternalIterCall] +
 		int(s.InternalStats.PointsCoveredByRangeTombstones)
 }
+
+// wastedSteps returns how many of an iterator's steps have led to no record.
+func wastedSteps(p *pebble.Iterator, steps int) int {
+	s := p.Stats()
+	return steps - s.ForwardStepCount[pebble.InterfaceCall] - s.ReverseStepCount[pebble.InterfaceCall]
+}

@@ -1,0 +1,132 @@
+package db
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+// churn is a way to use a collection as a queue. take removes an element, and returns its number.
+type churn struct {
+	add  func(tx *Tx, job int)
+	take func(tx *Tx, rng *rand.Rand, live []int) int
+}
+
+func churnPatterns() map[string]churn {
+	key := []byte("k")
+	name := func(job int) []byte { return fmt.Appendf(nil, "%03d-%d", job*7919%1000, job) }
+	number := func(name []byte) (job int) {
+		_, _ = fmt.Sscan(string(name[4:]), &job)
+		return job
+	}
+	each := func(tx *Tx, kind Kind) {
+		_ = tx.Each(kind, key, Bound{}, Bound{}, false, func([]byte, Value) bool { return true })
+	}
+	zpop := func(back bool) func(*Tx, *rand.Rand, []int) int {
+		return func(tx *Tx, _ *rand.Rand, _ []int) int {
+			var first []byte
+			_ = tx.ZRanks(key, 0, 0, back, func(m []byte, _ Score) bool { first = m; return true })
+			_, _ = tx.ZRem(key, first)
+			return number(first)
+		}
+	}
+	priority := func(tx *Tx, job int) { _, _ = tx.ZPut(key, name(job), Score(job*job%11%5), 0) }
+	hdel := func(tx *Tx, rng *rand.Rand, live []int) int {
+		each(tx, Hash)
+		job := live[rng.IntN(len(live))]
+		_, _ = tx.HDel(key, name(job))
+		return job
+	}
+	stream := func(tx *Tx) *Entries { s, _ := tx.Entries(key, true); return s }
+	group := func(tx *Tx) *Group {
+		if g := stream(tx).Group(key); g != nil {
+			return g
+		}
+		g := stream(tx).NewGroup(key, StreamID{}, 0)
+		g.Keep(&Consumer{Name: key})
+		return g
+	}
+	return map[string]churn{
+		"SPOP": {func(tx *Tx, job int) { _, _ = tx.SAdd(key, name(job)) }, func(tx *Tx, rng *rand.Rand, _ []int) int {
+			names, _, _ := tx.Random(Set, key, 1, rng)
+			_, _ = tx.SRem(key, names[0])
+			return number(names[0])
+		}},
+		"ZPOPMIN": {priority, zpop(false)},
+		"ZPOPMAX": {priority, zpop(true)},
+		"ZRANGE": {priority, func(tx *Tx, rng *rand.Rand, live []int) int {
+			_ = tx.ZScores(key, MinScore, MaxScore, false, func([]byte, Score) bool { return true })
+			job := live[rng.IntN(len(live))]
+			_, _ = tx.ZRem(key, name(job))
+			return job
+		}},
+		"HGETALL": {func(tx *Tx, job int) { _, _ = tx.HSet(key, name(job), Raw(key)) }, hdel},
+		"HEXPIRE": {func(tx *Tx, job int) {
+			_, _ = tx.HSet(key, name(job), Raw(key))
+			_, _ = tx.HExpire(key, name(job), 5000)
+		}, hdel},
+		"LRANGE": {func(tx *Tx, job int) { _, _ = tx.Push(key, true, Raw(name(job))) }, func(tx *Tx, _ *rand.Rand, _ []int) int {
+			_ = tx.Range(key, 0, -1, func(Value) bool { return true })
+			v, _ := tx.Pop(key, true)
+			return number(v.Text())
+		}},
+		"XDEL": {func(tx *Tx, job int) { stream(tx).Add(StreamID{Ms: uint64(job)}, [][]byte{key, key}) }, func(tx *Tx, _ *rand.Rand, live []int) int {
+			stream(tx).Each(StreamID{}, MaxStreamID(), false, func(StreamID, [][]byte) bool { return true })
+			stream(tx).Del(StreamID{Ms: uint64(live[1])})
+			return live[1]
+		}},
+		"XACK": {func(tx *Tx, job int) { group(tx).Deliver(StreamID{Ms: uint64(job)}, Delivery{Consumer: key}) }, func(tx *Tx, _ *rand.Rand, live []int) int {
+			group(tx).Deliveries(StreamID{}, MaxStreamID(), func(StreamID, Delivery) bool { return true })
+			group(tx).Ack(StreamID{Ms: uint64(live[1])})
+			return live[1]
+		}},
+	}
+}
+
+// A job costs at most twice the work that it did at first, however many were before it.
+func TestChurnKeepsItsCost(t *testing.T) {
+	const members, first, n = 500, 50, 100
+	for name, pattern := range churnPatterns() {
+		t.Run(name, func(t *testing.T) {
+			d, rng := openPacking(t, false), rand.New(rand.NewPCG(1, 2))
+			var live []int
+			last := 0
+			add := func(tx *Tx) {
+				tx.Unit()
+				last++
+				pattern.add(tx, last)
+				live = append(live, last)
+			}
+			cost := func(jobs int) int64 {
+				tx := d.Enter()
+				defer tx.Leave()
+				for len(live) < members {
+					add(tx)
+				}
+				before := tx.work
+				for range jobs {
+					add(tx)
+					tx.Unit()
+					job := pattern.take(tx, rng, live)
+					at := slices.Index(live, job)
+					if at < 0 {
+						t.Fatalf("job %d was taken twice", job)
+					}
+					live = slices.Delete(live, at, at+1)
+				}
+				return (tx.work - before) / int64(jobs)
+			}
+			atFirst, early := cost(first), cost(n)
+			cost(7 * n)
+			late := cost(2 * n)
+			t.Logf("work of a job: %d at first, %d after %d jobs, %d after %d", atFirst, early, n, late, 10*n)
+			if late > 2*atFirst {
+				t.Errorf("a job takes %d steps, and took %d at first", late, atFirst)
+			}
+			if err := d.Check(t.Context()); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
