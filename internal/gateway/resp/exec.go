@@ -91,6 +91,8 @@ func targetsOtherDB(q queued, at string) bool {
 	return number(string(target)) >= 0 && "db"+string(target) != at
 }
 
+func publishes(cmd *command) bool { return cmd.name == "publish" || cmd.name == "spublish" }
+
 func logsIn(q queued) bool {
 	return q.cmd.name == "auth" || q.cmd.name == "hello" && slices.ContainsFunc(q.a, func(p []byte) bool { return is(p, "auth") })
 }
@@ -329,7 +331,8 @@ func (c *conn) runMulti(p plan, changed *part) {
 			c.awaitLinks(c.user)
 		}
 	}
-	if slices.ContainsFunc(list, func(q queued) bool { return runsLua(q.cmd) }) {
+	mayRollBack := changed != nil && changed.whole // A job holds its messages back until it has ended.
+	if slices.ContainsFunc(list, func(q queued) bool { return runsLua(q.cmd) || mayRollBack && publishes(q.cmd) }) {
 		c.runJob(body, then)
 		return
 	}

@@ -62,6 +62,31 @@ func (c *conn) runLimited(cmd *command, tx *db.Tx, a [][]byte) {
 	}
 }
 
+// limitRetry returns try with the limits of its command, for the attempts after a wait.
+func (c *conn) limitRetry(a [][]byte, try func(*db.Tx) bool) func(*db.Tx) bool {
+	cmd := c.l.s.find(a[0])
+	need := cmd.demand(a)
+	if need != reads && !cmd.needsRollback(need, a) {
+		return try
+	}
+	return func(tx *db.Tx) (answered bool) {
+		c.mem.tx = tx
+		defer func() { c.mem.tx = nil }()
+		from := c.end()
+		var err error
+		if need == reads {
+			err = tx.Reading(func() { answered = try(tx) })
+		} else {
+			err = tx.Whole(func() error { answered = try(tx); return nil })
+		}
+		if err != nil {
+			c.truncate(from)
+			c.err(err)
+		}
+		return answered || err != nil
+	}
+}
+
 // claimChunks claims memory for a value of the reply and for the rest of its last chunk. If there is none, it aborts the
 // command where it can, and otherwise counts the memory all the same.
 func (c *conn) claimChunks(value int) {
@@ -83,7 +108,7 @@ func (c *conn) claimChunks(value int) {
 		return
 	case !abortable:
 	case m.request != nil && c.repeatable(m.request):
-		m.wanted = 2*size - m.largest // The reply's size is unknown, and doubling keeps the repetitions few.
+		m.wanted = max(size, 2*size-m.largest) // The reply's size is unknown, and doubling keeps the repetitions few.
 		m.tx.Abort(errAwaitMemory)
 	case m.share.Used()-int64(m.largest) > int64(m.tx.MaxBytes())+2*m.share.Ceiling():
 		m.tx.Abort(db.ErrMemory)

@@ -140,3 +140,61 @@ func TestRepliesAreNotCopied(t *testing.T) {
 		}
 	}
 }
+
+// A read that waits for memory holds none for the part of its reply that it has dropped.
+func TestWaitingReadHoldsNoMemory(t *testing.T) {
+	s := startLimited(t)
+	dial(t, s.addr).want("+OK", "SET", "k", strings.Repeat("x", 16<<10))
+	all, over := s.share.Claim(), s.share.Claim()
+	all.Set(s.share.Limit() - 1<<20)
+	over.Set(2 << 20)
+	reader := s.begin("MGET" + strings.Repeat(" k", 200) + "\r\n")
+	if held := s.share.Used() - all.Held() - over.Held(); held != 0 {
+		t.Errorf("the waiting read holds %d bytes", held)
+	}
+	all.Release()
+	over.Release()
+	if n := strings.Count(reader.reply(false), "x"); n != 200*16<<10 {
+		t.Errorf("the reply has %d bytes of values", n)
+	}
+}
+
+// A transaction that is refused for memory publishes nothing.
+func TestRefusedTransactionPublishesNothing(t *testing.T) {
+	c, _ := startWithLimit(t, 512<<10, 100, 8<<10)
+	subscriber := dial(t, c.RemoteAddr().String())
+	subscriber.do("SUBSCRIBE", "news")
+	for _, count := range []string{"100", "1"} {
+		c.do("MULTI")
+		c.do("PUBLISH", "news", count)
+		c.do("LPOP", "l", count)
+		if reply := c.do("EXEC"); strings.HasPrefix(reply, "-OOM") != (count == "100") || count == "1" && !strings.HasPrefix(reply, "[:1 ") {
+			t.Fatalf("LPOP of %s: %.60s", count, reply)
+		}
+	}
+	if have := subscriber.reply(false); have != "[message news 1]" {
+		t.Errorf("the subscriber got %s", have)
+	}
+}
+
+// The limit also holds for a command that had to wait.
+func TestBlockedCommandsAreLimited(t *testing.T) {
+	c, _ := startWithLimit(t, 512<<10, 100, 8<<10)
+	c.want("+OK", "XGROUP", "CREATE", "new", "g", "0", "MKSTREAM")
+	for _, row := range [][2]string{{"x", "XREADGROUP GROUP g c BLOCK 0 STREAMS new >"}, {"x", "XREAD BLOCK 0 STREAMS new 0"},
+		{"l", "BLMPOP 0 1 new LEFT COUNT 100"}, {"z", "BZMPOP 0 1 new MIN COUNT 100"}} {
+		waiter := dial(t, c.RemoteAddr().String())
+		waiter.send(strings.Fields(row[1])...)
+		limited{t: t}.until("the client waits", func() bool { return strings.Contains(c.do("INFO", "clients"), "blocked_clients:1") })
+		c.want("+OK", "RENAME", row[0], "new")
+		if reply := waiter.reply(false); !strings.HasPrefix(reply, "-OOM") {
+			t.Fatalf("%s: %.60s", row[1], reply)
+		}
+		c.want("+OK", "RENAME", "new", row[0])
+	}
+	c.want(":100", "LLEN", "l")
+	c.want(":100", "ZCARD", "z")
+	if pending := c.do("XPENDING", "x", "g"); !strings.HasPrefix(pending, "[:0 ") {
+		t.Errorf("pending entries: %s", pending)
+	}
+}

@@ -94,7 +94,7 @@ func (c *conn) reserveInput() bool {
 // can produce large output wait; the rest, such as PING and CLIENT KILL, do not.
 func (c *conn) runsInOverrun(name []byte) bool {
 	cmd := c.l.s.find(name)
-	smallOutput := cmd != nil && cmd.flags&(read|write) == 0 && cmd.name != "exec" && cmd.name != "publish" && cmd.name != "spublish"
+	smallOutput := cmd != nil && cmd.flags&(read|write) == 0 && cmd.name != "exec" && !publishes(cmd)
 	if cmd == nil || smallOutput {
 		return true
 	}
@@ -158,7 +158,7 @@ func (c *conn) refuseInput(err error) {
 }
 
 // claimReply makes the claim cover a reply that begins at from. It returns false if that was
-// dropped instead, and the command has to be repeated.
+// dropped instead, and the command has to be repeated. That happens only to a command that is repeatable.
 func (c *conn) claimReply(name []byte, from int) bool {
 	m := &c.mem
 	out, refusal, complete := max(c.buffered()+uncountedBytes, m.wanted), m.refusal, m.wanted == 0
@@ -171,7 +171,7 @@ func (c *conn) claimReply(name []byte, from int) bool {
 	switch {
 	case complete && m.claim.Try(n):
 		m.out = c.end() + uncountedBytes
-	case complete && (c.end()-from <= uncountedBytes || !c.repeatable(name)):
+	case !c.repeatable(name), complete && c.end()-from <= uncountedBytes:
 		m.claim.Set(n)
 		m.paused = true
 	case refusal != nil:
@@ -181,7 +181,10 @@ func (c *conn) claimReply(name []byte, from int) bool {
 	default:
 		c.truncate(from)
 		c.out = slices.Clone(c.out)
-		c.reserve(n, func(err error) { m.refusal = err })
+		m.claim.Set(min(m.claim.Held(), c.need(0, c.buffered())))
+		if c.reserve(n, func(err error) { m.refusal = err }) {
+			c.l.again = append(c.l.again, c)
+		}
 		if t := c.tracker; t != nil {
 			t.cachingNext = t.caching
 		}

@@ -182,7 +182,7 @@ func (c *conn) blockFor(tx *db.Tx, a, keys [][]byte, wait time.Duration, at int,
 	}
 	cloneAll(a)         // keys are among them
 	c.parser.args = nil // they are ours now
-	w := &wanted{db: c.db.DB, kind: kind, try: try, none: none}
+	w := &wanted{db: c.db.DB, kind: kind, try: c.limitRetry(a, try), none: none}
 	end := time.Now().Add(wait)
 	w.again = func() {
 		switch left := max(time.Until(end), time.Millisecond); {

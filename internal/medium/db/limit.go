@@ -33,6 +33,7 @@ const elementCost = 48
 type usage struct {
 	mode     limitMode
 	changed  int  // The unit's changed records take so many bytes.
+	earlier  int  // Of these, so many are from a transaction's earlier calls.
 	gathered int  // The command has gathered so many bytes.
 	largest  int  // The largest single value is exempt.
 	torn     bool // A change was aborted, so records may differ from the index without being dirty.
@@ -74,7 +75,9 @@ func (tx *Tx) Abortable() bool { return tx.usage.mode != unlimited }
 // Abort makes the innermost Reading, Whole or Txn.Run return err. Outside of these it does nothing.
 func (tx *Tx) Abort(err error) {
 	if tx.Abortable() {
-		tx.usage.torn = tx.usage.torn || tx.usage.mode == limitChanges
+		u := &tx.usage
+		onlyRead := u.mode == limitReads || tx.txn != nil && !tx.wrote && u.changed == u.earlier
+		u.torn = u.torn || !onlyRead
 		panic(Aborted{err})
 	}
 }
@@ -85,6 +88,9 @@ func (tx *Tx) Reading(fn func()) error {
 }
 
 func (tx *Tx) limited(mode limitMode, fn func() error) (err error) {
+	if tx.tentative && tx.db.Replaying() { // A replay cannot make its source's changes in parts.
+		mode = unlimited
+	}
 	before, returned := tx.usage.mode, false
 	tx.usage.mode = mode
 	defer func() {

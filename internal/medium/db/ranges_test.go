@@ -205,14 +205,64 @@ func TestUnitsAreLimited(t *testing.T) {
 		if err := txn.Run(run); !errors.Is(err, atoll.ErrTooLarge) {
 			t.Errorf("%s in a transaction: %v", name, err)
 		}
-		if err := txn.Commit(t.Context()); !errors.Is(err, atoll.ErrTooLarge) {
+		want := atoll.ErrTooLarge
+		if name == "move" { // It is refused while it gathers, before its first change.
+			want = nil
+		}
+		if err := txn.Commit(t.Context()); !errors.Is(err, want) {
 			t.Errorf("commit after %s: %v", name, err)
 		}
+		tx = d.Enter()
+		if contents(tx, false) != before {
+			t.Errorf("%s in a transaction has changed the contents", name)
+		}
+		tx.Leave()
 	}
 	large := Raw(make([]byte, 1<<20)) // A single value is exempt.
 	mustUpdate(t, d, func(tx *Tx) error { tx.Set([]byte("string"), large, false); return nil })
 	mustUpdate(t, d, func(tx *Tx) error { _, err := tx.HSet([]byte("hash"), nil, large); return err })
 	if err := d.Check(t.Context()); err != nil {
 		t.Error(err)
+	}
+}
+
+// A replay has to make the changes that its source has made, while the reads of others stay limited.
+func TestReplayIsNotLimited(t *testing.T) {
+	d := openLimited(t, vfs.NewMem(), Options{MaxUnitBytes: 64 << 10})
+	d.SetReplaying(true)
+	tx := d.Enter()
+	defer tx.Leave()
+	read := func() error { return tx.Reading(func() { _, _ = tx.Members(ZSet, []byte(zsetKey)) }) }
+	if err := tx.Whole(func() error { appendElements(tx, 0, 2000); return read() }); err != nil {
+		t.Errorf("the replay: %v", err)
+	}
+	tx.Unit()
+	if err := read(); !errors.Is(err, ErrMemory) {
+		t.Errorf("another's read: %v", err)
+	}
+}
+
+// A read that is refused for memory leaves its transaction usable.
+func TestRefusedReadKeepsTransaction(t *testing.T) {
+	d := openLimited(t, vfs.NewMem(), Options{MaxUnitBytes: 64 << 10})
+	tx := d.Enter()
+	appendElements(tx, 0, 2000)
+	tx.Leave()
+	txn, err := d.Begin(t.Context(), time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pop := func(tx *Tx) error { _, err := tx.Pop([]byte(listKey), true); return err }
+	first := txn.Run(pop)
+	if err := txn.Run(func(tx *Tx) error { _, err := tx.Members(ZSet, []byte(zsetKey)); return err }); !errors.Is(err, ErrMemory) {
+		t.Errorf("the read: %v", err)
+	}
+	if err := errors.Join(first, txn.Run(pop), txn.Commit(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	tx = d.Enter()
+	defer tx.Leave()
+	if n, _ := tx.Len(List, []byte(listKey)); n != 1998 {
+		t.Errorf("the list has %d elements", n)
 	}
 }

@@ -121,7 +121,7 @@ func (t *Txn) Run(fn func(*Tx) error) error {
 		return err
 	}
 	t.tx.Unit()
-	t.tx.now = t.db.clock()
+	t.tx.now, t.tx.usage.earlier = t.db.clock(), t.tx.usage.changed
 	if err := t.tx.limited(limitChanges, func() error { return t.tx.call(fn) }); err != nil {
 		if t.tx.wrote && t.db.Err() == nil && !t.tx.usage.torn {
 			t.redo()
