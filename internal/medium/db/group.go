@@ -68,6 +68,7 @@ func (g *Group) Save() {
 	v := binary.AppendUvarint(nil, g.id)
 	v = binary.AppendUvarint(binary.AppendUvarint(v, g.Last.Ms), g.Last.Seq)
 	g.s.tx.put(g.s.groupRec(g.Name), binary.AppendVarint(binary.AppendVarint(v, g.Read), g.Pending))
+	g.s.tx.checkWear(g.s.r, g.Name, g.id, g.Pending)
 }
 
 // Drop removes the group.
@@ -143,6 +144,7 @@ func (g *Group) Consumers() (list []*Consumer) {
 func (g *Group) DropConsumer(m *Consumer) {
 	var ids []StreamID
 	g.DeliveriesTo(m, StreamID{}, MaxStreamID(), func(id StreamID, _ Delivery) bool {
+		g.s.tx.Hold(0)
 		ids = append(ids, id)
 		return true
 	})

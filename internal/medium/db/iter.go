@@ -23,6 +23,7 @@ type iter struct {
 	val  []byte
 
 	batches uint64 // of tx, when p was opened
+	id      uint64 // of the collection, if it walks over one
 }
 
 // pair is a changed record; val is nil if it is removed.
@@ -54,13 +55,14 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 		tx.readFailed(fmt.Errorf("walk: %w", err))
 		return it
 	}
-	it.p, it.batches = p, tx.batches
+	it.p, it.batches, it.id = p, tx.batches, collectionOf(lo)
 	if back {
 		it.on = p.Last()
 	} else {
 		it.on = p.First()
 	}
 	tx.gaps.note(p, lo, hi, back)
+	it.skipRemoved()
 	return it
 }
 
@@ -159,6 +161,9 @@ func (it *iter) next() bool {
 			} else {
 				it.on = it.p.Next()
 			}
+			if len(it.tx.removed) > 0 {
+				it.skipRemoved()
+			}
 		}
 		if len(it.over) == 0 {
 			if !it.on {
@@ -193,7 +198,10 @@ func (it *iter) close() {
 	if p == nil {
 		return
 	}
-	tx.work += int64(stepsOf(p))
+	steps := stepsOf(p)
+	if tx.work += int64(steps); steps > minGapSteps {
+		tx.wear.add(it.id, wastedSteps(p, steps))
+	}
 	switch it.p = nil; {
 	case tx == &tx.db.tx && tx.idle == nil && it.batches == tx.batches && p.Error() == nil:
 		tx.idle = p
@@ -231,7 +239,13 @@ func (tx *Tx) elements(w *row, from, to Bound, back bool) *iter {
 // walkNames walks over keys with a prefix. The range goes from the lower bound to
 // the upper one in either direction.
 func (tx *Tx) walkNames(prefix []byte, low, high Bound, back bool) *iter {
-	lo, hi := prefix, after(prefix)
+	lo, hi := nameRange(prefix, low, high)
+	return tx.walk(lo, hi, back)
+}
+
+// nameRange returns the storage keys [lo, hi) of the names between two bounds.
+func nameRange(prefix []byte, low, high Bound) (lo, hi []byte) {
+	lo, hi = prefix, after(prefix)
 	if low.Name != nil {
 		lo = append(bytes.Clone(prefix), low.Name...)
 		if low.Open {
@@ -247,5 +261,5 @@ func (tx *Tx) walkNames(prefix []byte, low, high Bound, back bool) *iter {
 	if bytes.Compare(lo, hi) > 0 {
 		lo = hi
 	}
-	return tx.walk(lo, hi, back)
+	return lo, hi
 }

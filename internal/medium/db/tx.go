@@ -32,6 +32,9 @@ type Tx struct {
 	dirty  []*rec
 	order  []*rec // the first ones of dirty by key
 
+	removed []keyRange // The next batch deletes these ranges.
+	usage   usage
+
 	wrote     bool   // whether the unit has changed anything yet
 	drawn     uint64 // the unit's sequence number; 0 before its first change
 	counters  counters
@@ -45,7 +48,8 @@ type Tx struct {
 	work int64 // see DB.Work
 
 	firstRow firstRow
-	gaps     gaps             // nil but in turns of the database itself
+	gaps     gaps
+	wear     wear
 	idle     *pebble.Iterator // of the last walk in this turn, if the index has not changed since
 	batches  uint64           // counts such changes
 
@@ -191,7 +195,7 @@ func (tx *Tx) fetch(key []byte) []byte {
 	if tx.db.failure.Load() != nil {
 		return nil // the index may be closed
 	}
-	if tx.hidden(key) {
+	if tx.hidden(key) || len(tx.removed) > 0 && tx.rangeOf(key) >= 0 {
 		return nil
 	}
 	if tx.shelf != nil {
@@ -244,6 +248,11 @@ func (tx *Tx) markDirty(r *rec) {
 	if !r.dirty {
 		r.dirty, r.saved = true, tx.undo.unit
 		tx.dirty = append(tx.dirty, r)
+		size := len(r.key) + len(r.val) + recCost
+		if r.row != nil {
+			size += r.row.bytes()
+		}
+		tx.holdChange(size)
 	}
 }
 
@@ -276,6 +285,9 @@ func (tx *Tx) put(r *rec, val []byte) {
 func (tx *Tx) del(r *rec) {
 	if len(tx.db.ranks) > 0 && tx.txn == nil && (r.val != nil || r.key[0] == prefixScore) {
 		tx.db.moved(r.key, -1) // a score's record is there, whether we have read it or not
+	}
+	if !r.dirty {
+		tx.holdChange(len(r.val)) // The caller may still have the value.
 	}
 	r.val = nil
 	tx.touch(r)
@@ -408,14 +420,9 @@ func (tx *Tx) drop(r *rec) {
 	}
 	if w.kind != String && w.packed == nil && w.count+w.groups() > 0 {
 		tx.litter(w.id, w.kind, w.count+w.groups())
-		if len(tx.db.ranks) > 0 && tx.txn == nil {
-			delete(tx.db.ranks, string(collection(nil, prefixElement, w.id)))
-			delete(tx.db.ranks, string(collection(nil, prefixScore, w.id)))
-		}
 	}
 	if w.times.count > 0 {
 		tx.litter(w.timesID(), ZSet, w.times.count)
-		tx.forgetTimeRanks(w)
 	}
 	tx.counters.keys[w.kind]--
 	*w = row{indexed: w.indexed, dueIndexed: w.dueIndexed, whole: true}
@@ -426,9 +433,14 @@ func (tx *Tx) drop(r *rec) {
 // litter has the sweeper remove the elements of a collection, about count.
 func (tx *Tx) litter(id uint64, kind Kind, count int64) {
 	tx.gaps.forget(id)
+	delete(tx.wear.of, id)
 	g := tx.blind(collection(tx.key[:0], prefixGarbage, id))
 	tx.put(g, binary.AppendVarint([]byte{byte(kind)}, count))
 	if tx.txn == nil { // a transaction does not have the turn, and does all again at its commit
+		if len(tx.db.ranks) > 0 {
+			delete(tx.db.ranks, string(collection(nil, prefixElement, id)))
+			delete(tx.db.ranks, string(collection(nil, prefixScore, id)))
+		}
 		tx.db.pending.forget(id)
 		tx.db.sweepBy(tx.now + litterFor.Milliseconds())
 	}
@@ -468,6 +480,8 @@ func (tx *Tx) changed(r *rec, class byte, event string) {
 	if r.row.kind > String && r.row.count == 0 && r.row.kind != Stream {
 		tx.drop(r)
 		tx.event('g', "del", r)
+	} else if len(tx.wear.of) > 0 && r.row.kind > String {
+		tx.checkWear(r, nil, r.row.id, r.row.records())
 	}
 }
 
@@ -568,6 +582,7 @@ func (tx *Tx) build(sync bool) *pebble.Batch {
 	if tx.cleared {
 		tx.writeClear(b)
 	}
+	tx.writeRanges(b)
 	for i, r := range tx.dirty {
 		if b.Len() > maxBatch {
 			db.fail(fmt.Errorf("changes of more than %d MiB in one transaction: %w", maxBatch>>20, atoll.ErrTooLarge))

@@ -13,5 +13,12 @@ func (db *DB) Work() int64 {
 // stepsOf returns how many records and tombstones an iterator has stepped over.
 func stepsOf(p *pebble.Iterator) int {
 	s := p.Stats()
-	return s.ForwardStepCount[pebble.InternalIterCall] + s.ReverseStepCount[pebble.InternalIterCall]
+	return s.ForwardStepCount[pebble.InternalIterCall] + s.ReverseStepCount[pebble.InternalIterCall] +
+		int(s.InternalStats.PointsCoveredByRangeTombstones)
+}
+
+// wastedSteps returns how many of an iterator's steps have led to no record.
+func wastedSteps(p *pebble.Iterator, steps int) int {
+	s := p.Stats()
+	return steps - s.ForwardStepCount[pebble.InterfaceCall] - s.ReverseStepCount[pebble.InterfaceCall]
 }
