@@ -6,6 +6,8 @@
 // the newest common one and a newer one (source.go), receives the pages in which they differ
 // (receive.go), and publishes the new one by a single change of its record (follow.go).
 //
+// The source's named, protected and released versions come along (versions.go, copyversions.go).
+//
 // The leader runs that at the mirror's interval (run.go); commands run it too, at any server.
 // Nothing relies on there being only one of them: each decision is a compare-and-set of the record,
 // and each medium is changed at its primary, one step at a time, by what the record says then (step.go).
@@ -29,4 +31,8 @@
 //	    role and current snapshot are still those (conflict.go). No decision about data depends on it.
 //	MR9  A snapshot is published only after the rules, owners and access keys of its buckets (buckets.go). A
 //	    cluster accepts no key that a mirror has brought, and gets no user, until that mirror is promoted.
+//	MR10 A follower deletes a visible version only if the source of this mirror has listed it, and a later
+//	    list of the same medium lacks it. A version that the other cluster never had therefore stays.
+//	MR11 Versions pass through a working state only while the record has no progress in it. A version
+//	    becomes visible whole and with its marks, and its failure does not keep a snapshot from arriving.
 package mirror

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
@@ -49,12 +51,45 @@ func (g *Manager) sync(ctx context.Context, m catalog.Mirror, restart bool) erro
 		return err
 	}
 	p, err := g.peerOf(m)
-	if err == nil {
-		defer p.close()
-		err = g.catchUp(ctx, m, p, restart)
+	if err != nil {
+		g.recordOutcome(ctx, m, err)
+		return err
 	}
-	g.recordOutcome(ctx, m, err)
+	defer p.close()
+	for complete := false; err == nil && !complete; restart = false {
+		if err = g.catchUp(ctx, m, p, restart); err == nil {
+			complete, err = g.catchUpVersions(ctx, m)
+		}
+		g.recordOutcome(ctx, m, err)
+	}
 	return err
+}
+
+// errVersionsMissing marks the failure of a sync that has published its snapshot.
+var errVersionsMissing = errors.New("the snapshot has arrived, but not all versions")
+
+// catchUpVersions receives the versions that the current snapshot lacks. It returns false when the next
+// snapshot is due or has begun to arrive, so that a long backlog does not age the mirror.
+func (g *Manager) catchUpVersions(ctx context.Context, m catalog.Mirror) (complete bool, err error) {
+	for begun := time.Now(); ; {
+		if m, err = g.find(ctx, m.Name, m.ID); err != nil || m.Current().ID == "" {
+			return err == nil, err
+		}
+		all, err := eachMedium(m, func(i int32) (held, error) {
+			return g.step(ctx, m, &atollv1.StepMirrorRequest{Index: i, Receive: m.Current().ID})
+		})
+		if now, _ := g.find(ctx, m.Name, m.ID); now.ID == m.ID && revision(now) != revision(m) {
+			continue // Another server has published a snapshot or changed the role.
+		}
+		switch {
+		case err != nil:
+			return false, fmt.Errorf("%w: %w", errVersionsMissing, err)
+		case !slices.ContainsFunc(all, held.incomplete):
+			return true, nil
+		case m.Pending != nil || m.Role != catalog.MirrorFollower || time.Since(begun) >= m.Interval:
+			return false, retry.Sleep(ctx, firstRetry)
+		}
+	}
 }
 
 // recordOutcome notes how an attempt ended, unless it was canceled or the role has changed since.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"connectrpc.com/connect"
@@ -43,7 +44,7 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 	if err := claim.Wait(ctx, receiveBytes); err != nil {
 		return err
 	}
-	ctx, stop := g.whilePending(ctx, m)
+	ctx, stop := g.while(ctx, m, func(now catalog.Mirror) bool { return pendingID(now) == pending.ID })
 	defer stop()
 	p, err := g.peerOf(m)
 	if err != nil {
@@ -56,6 +57,32 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 	if err != nil {
 		return err
 	}
+	versions := g.newCopier(m, index, o, p)
+	if at.Offset == 0 && !m.Full { // Otherwise the working state has a part of the snapshot, or no base is trusted.
+		handled, err := versions.beforeSnapshot(ctx)
+		if at.Bytes += versions.bytes; versions.bytes > 0 {
+			_, saved := g.changeProgress(ctx, m, index, at.Epoch, func(p *catalog.MirrorProgress) { *p = at })
+			err = cmp.Or(err, saved)
+		}
+		if handled || err != nil {
+			return err
+		}
+	}
+	return g.receiveFromBase(ctx, m, index, o, p, at, snapshotOptions(m, versions.complete))
+}
+
+// snapshotOptions describes the version of a follower's pending snapshot.
+func snapshotOptions(m catalog.Mirror, complete bool) volume.BackupOptions {
+	props := map[string]string{ingest.PropMirrorSnapshot: m.Pending.ID}
+	if !complete {
+		props[propIncomplete] = "true"
+	}
+	return volume.BackupOptions{Memo: memo(m), Protected: true, Flags: medium.FlagInternal, Props: props}
+}
+
+// receiveFromBase is receive for the differences from the pending snapshot's base, which have arrived up to at.
+func (g *Manager) receiveFromBase(ctx context.Context, m catalog.Mirror, index int, o *mediaset.Handle, p *peer, at catalog.MirrorProgress, opts volume.BackupOptions) error {
+	pending := *m.Pending
 	in, err := p.openPages(ctx, &atollv1.GetMirrorPagesRequest{Name: m.Name, Id: m.ID, Index: int32(index), Snapshot: pending.ID, Base: pending.Base, Offset: at.Offset})
 	if err != nil {
 		return err
@@ -64,6 +91,9 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 	base := m.VersionOf(m.Snapshot(pending.Base), o.ID())
 	if base == 0 && pending.Base != "" {
 		return fmt.Errorf("mirror %q no longer has snapshot %s: %w", m.Name, pending.Base, atoll.ErrConflict)
+	}
+	if err := dropPartial(ctx, o, func(v *medium.Version) bool { return v.Props[propTarget] == pending.ID }); err != nil {
+		return err
 	}
 	if err := markOverwritten(ctx, o, base); err != nil {
 		return err
@@ -85,21 +115,21 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 	if err != nil || saved != nil || !done {
 		return cmp.Or(err, saved)
 	}
-	_, err = w.Commit(ctx, volume.BackupOptions{Memo: memo(m), Protected: true, Flags: medium.FlagInternal, Props: map[string]string{ingest.PropMirrorSnapshot: pending.ID}})
+	_, err = w.Commit(ctx, opts)
 	return err
 }
 
-// whilePending returns a context that ends when a mirror's pending snapshot is given up, so that a
+// while returns a context that ends when a mirror's record no longer meets a condition, so that a
 // promotion need not wait for a transfer that hangs.
-func (g *Manager) whilePending(ctx context.Context, m catalog.Mirror) (_ context.Context, stop func()) {
+func (g *Manager) while(ctx context.Context, m catalog.Mirror, holds func(catalog.Mirror) bool) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		for ctx.Err() == nil {
 			changed := g.cat.Changed()
-			if requirePending(g.cat.State().Mirrors[m.Name], m.Pending.ID) != nil { // The cached state may lag, so the record decides.
-				if now, err := g.cat.Mirror(ctx, m.Name); err == nil && requirePending(now, m.Pending.ID) != nil {
+			if !holds(g.cat.State().Mirrors[m.Name]) { // The cached state may lag, so the record decides.
+				if now, err := g.cat.Mirror(ctx, m.Name); err == nil && !holds(now) {
 					cancel()
 				}
 			}
@@ -178,7 +208,11 @@ func (in *pageStream) next() (*atollv1.GetMirrorPagesResponse, error) {
 	case ok:
 		return in.stream.Msg(), nil
 	}
-	return nil, cmp.Or(in.stream.Err(), fmt.Errorf("the pages end early: %w", atoll.ErrUnreachable))
+	err := cmp.Or(in.stream.Err(), io.ErrUnexpectedEOF)
+	if api.KindName(err) == "INTERNAL" { // The error of a connection that breaks within a message has no kind.
+		err = fmt.Errorf("the pages end early: %v: %w", err, atoll.ErrUnreachable)
+	}
+	return nil, err
 }
 
 func (in *pageStream) close() {

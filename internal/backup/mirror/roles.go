@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -162,7 +163,11 @@ func (g *Manager) promote(ctx context.Context, m catalog.Mirror, force bool) (er
 			return err
 		}
 		if m.Role == catalog.MirrorFollower {
-			if err := g.sync(ctx, m, false); err != nil {
+			err := g.sync(ctx, m, false)
+			if errors.Is(err, errVersionsMissing) {
+				err = api.WithHint(err, fmt.Sprintf("all writes have arrived; %q goes on without those versions, which stay in the other cluster", "atoll mirror promote "+m.Name+" --force"))
+			}
+			if err != nil {
 				return err
 			}
 		}

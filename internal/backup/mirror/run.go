@@ -102,7 +102,12 @@ func (g *Manager) contact(ctx context.Context, m catalog.Mirror) (time.Duration,
 	if m.Role != catalog.MirrorFollower {
 		return m.Interval, nil
 	}
-	return m.Interval, g.sync(ctx, m, false)
+	err := g.sync(ctx, m, false)
+	if errors.Is(err, errVersionsMissing) && !transient(err) { // An early retry would take another snapshot and fail again.
+		g.log.Warn("versions of a mirror not copied; retrying with the next snapshot", "mirror", m.Name, "err", err)
+		return m.Interval, nil
+	}
+	return m.Interval, err
 }
 
 // maintenanceKey returns a key that changes when there may be something for maintain to do.

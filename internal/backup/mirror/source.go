@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -47,6 +49,10 @@ import (
 //	         the mirror, its name, whether it is one now, {name, strict, directory} of its owner, and the
 //	         text of its policy, tags, and rules for CORS and expiry
 //	keys     the access keys that reach them, as in the description of a cluster in a store
+//
+// A snapshot with the property atoll.mirror-media, which has the IDs of the media, offers their versions too. The
+// follower reads them with ListVersions, and names one in GetMirrorPages as "@NUMBER", in the place of a
+// snapshot or a base. Releases up to 0.4.0 neither set the property nor ask, and no version is then copied or deleted.
 //
 // In either role, a cluster that has a remote for the other reads that one's side with ListMirrors. If
 // it shows another problem than the two sides have, the caller corrects it with ReportMirror.
@@ -133,7 +139,7 @@ func (g *Manager) ExchangeMirror(ctx context.Context, r *atollv1.ExchangeMirrorR
 // makeSnapshot makes a source's pending snapshot: a version of each medium, at one moment.
 func (g *Manager) makeSnapshot(ctx context.Context, m catalog.Mirror) (catalog.Mirror, error) {
 	id := m.Pending.ID
-	q := &atollv1.CreateVersionRequest{Memo: memo(m), Protected: true, Properties: map[string]string{ingest.PropMirrorSnapshot: id}}
+	q := &atollv1.CreateVersionRequest{Memo: memo(m), Protected: true, Properties: map[string]string{ingest.PropMirrorSnapshot: id, propMedia: mediaList(m)}}
 	for i := range m.Media {
 		rec, err := g.member(ctx, m, i)
 		if err != nil {
@@ -175,13 +181,23 @@ func requirePending(m catalog.Mirror, id string) error {
 	return nil
 }
 
+// numberOf returns the number of the medium's version that a snapshot's ID or a versionRef names, or 0.
+func numberOf(m catalog.Mirror, id atoll.MediumID, ref string) uint64 {
+	if text, ok := strings.CutPrefix(ref, "@"); ok {
+		number, _ := strconv.ParseUint(text, 10, 64) // No version has the result of a bad number.
+		return number
+	}
+	return m.VersionOf(m.Snapshot(ref), id)
+}
+
 // readPages opens a medium's version of a snapshot, to compare it with that of base, which may be empty.
+// Either may be a versionRef.
 func (g *Manager) readPages(ctx context.Context, m catalog.Mirror, index int, snapshot, base string) (*ingest.PageReader, error) {
 	rec, err := g.member(ctx, m, index)
 	if err != nil {
 		return nil, err
 	}
-	number, baseNumber := m.VersionOf(m.Snapshot(snapshot), rec.ID), m.VersionOf(m.Snapshot(base), rec.ID)
+	number, baseNumber := numberOf(m, rec.ID, snapshot), numberOf(m, rec.ID, base)
 	if number == 0 || baseNumber == 0 && base != "" {
 		return nil, fmt.Errorf("mirror %q no longer has snapshot %.40q or its base: %w", m.Name, snapshot, atoll.ErrConflict)
 	}

@@ -43,6 +43,11 @@ func (h held) number(snapshot string) uint64 {
 	return 0
 }
 
+// lacksVersions follows the snapshots in the answer to a step that receives, if the snapshot is incomplete.
+const lacksVersions = "incomplete"
+
+func (h held) incomplete() bool { return len(h) > 0 && h[len(h)-1].Snapshot == lacksVersions }
+
 func heldBy(o *mediaset.Handle) (out held) {
 	for _, v := range o.State().Versions {
 		if id := v.Props[ingest.PropMirrorSnapshot]; id != "" && v.Flags&medium.FlagDeleting == 0 {
@@ -115,8 +120,12 @@ func (g *Manager) StepMirror(ctx context.Context, r *atollv1.StepMirrorRequest) 
 	if err := g.stepHere(ctx, o, r); err != nil {
 		return nil, naming.Named(err, rec)
 	}
+	have := heldBy(o)
+	if r.Receive != "" && incomplete(o, r.Receive) {
+		have = append(have, &atollv1.MirrorVersion{Snapshot: lacksVersions})
+	}
 	// Other servers must be able to read the versions.
-	return &atollv1.StepMirrorResponse{Versions: heldBy(o)}, o.Volume().Settled(ctx)
+	return &atollv1.StepMirrorResponse{Versions: have}, o.Volume().Settled(ctx)
 }
 
 // stepHere runs a step at the primary. The caller holds the medium's lock in g.steps.
@@ -132,6 +141,10 @@ func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.S
 	switch {
 	case r.Receive != "":
 		if have.number(r.Receive) != 0 {
+			idle := m.Role == catalog.MirrorFollower && m.Pending == nil && mediaset.Mirrored(o.Medium().Info()) // MR11
+			if idle && r.Receive == m.Current().ID && incomplete(o, r.Receive) {
+				return g.afterSnapshot(ctx, m, int(r.Index), o)
+			}
 			return nil
 		}
 		if err := errors.Join(requireFollower(m), requirePending(m, r.Receive)); err != nil {
@@ -146,6 +159,9 @@ func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.S
 		return reveal(ctx, o, m.VersionOf(m.Snapshot(r.Keep), o.ID()), r.KeepAs)
 	}
 	if err := g.applyRole(ctx, m, o, have); err != nil {
+		return err
+	}
+	if err := dropPartial(ctx, o, func(p *medium.Version) bool { return abandoned(m, p) }); err != nil {
 		return err
 	}
 	copied := g.cat.State().VersionsForRemotes(o.ID())
@@ -176,7 +192,7 @@ func (g *Manager) applyRole(ctx context.Context, m catalog.Mirror, o *mediaset.H
 			return err
 		}
 		props := ingest.SnapshotProps(o.Medium().Info(), m.Pending.ID)
-		props[propDemoted] = "true"
+		props[propDemoted], props[propMedia] = "true", mediaList(m)
 		_, err := o.Backup(ctx, volume.BackupOptions{Memo: memo(m), Protected: true, Flags: medium.FlagInternal, Props: props})
 		return err
 	}

@@ -230,7 +230,7 @@ changes that have not arrived stay there.`,
 			return c.Mirrors.PromoteMirror(ctx, &atollv1.PromoteMirrorRequest{Name: name, Force: force})
 		}, func(m *atollv1.Mirror) {
 			fmt.Fprintf(a.Out, "mirror %s is writable here: %s\n", m.Name, strings.Join(m.Media, ", "))
-			a.Hint("not mirrored: versions, schedules, quotas, limits, logins, cluster settings")
+			a.Hint("not mirrored: unnamed versions unless protected or released, schedules, quotas, limits, logins, cluster settings")
 			if force {
 				a.Hint("when the other cluster is back, run there: atoll mirror demote %s && atoll mirror resync %[1]s", m.Name)
 			}

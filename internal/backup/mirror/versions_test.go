@@ -1,0 +1,56 @@
+package mirror
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/primary/ingest"
+)
+
+// A list counts only if it is that of the mirror's medium, from a release that sends versions.
+func TestListOfVersionsIsChecked(t *testing.T) {
+	list := func(medium, snapshot, media string) []*atollv1.Version {
+		return []*atollv1.Version{
+			{Number: 1, Name: "one", MediumId: medium},
+			{Number: 2, Name: "deleted", MediumId: medium, Deleting: true},
+			{Number: 3, MediumId: medium},
+			{Number: 4, MediumId: medium, Internal: true, Protected: true, Properties: map[string]string{ingest.PropMirrorSnapshot: snapshot, propMedia: media}},
+		}
+	}
+	src, err := indexVersions(list("b", "5a", "a,b"), 1, "5a")
+	if missing := src.missing(nil); err != nil || len(missing) != 1 || missing[0].Name != "one" {
+		t.Errorf("missing are %v: %v", missing, err)
+	}
+	if src, err := indexVersions(list("b", "5a", ""), 1, "5a"); src != nil || err != nil {
+		t.Errorf("release 0.4.0 offers %v: %v", src, err)
+	}
+	for name, list := range map[string][]*atollv1.Version{
+		"swapped within the mirror": list("a", "5a", "a,b"),
+		"another medium":            list("c", "6b", "a,c"),
+		"too few media":             list("b", "5a", "b"),
+		"empty":                     nil,
+	} {
+		if src, err := indexVersions(list, 1, "5a"); !errors.Is(err, atoll.ErrNotExist) {
+			t.Errorf("%s: %v, %v", name, src, err)
+		}
+	}
+}
+
+// The source's list is empty, and only what this mirror has shared may go (MR10).
+func TestRemovedVersions(t *testing.T) {
+	st := medium.State{Versions: []medium.Version{
+		{Number: 1, Name: "own"},
+		{Number: 2, Props: map[string]string{propOrigin: "a/2/0", propShared: "earlier"}},
+		{Number: 3, Props: map[string]string{propOrigin: "a/3/0", propShared: "this"}},
+		{Number: 4, Props: map[string]string{propShared: "this"}, Flags: medium.FlagProtected},
+		{Number: 5, Props: map[string]string{propShared: "this", propProtected: "true"}, Flags: medium.FlagProtected},
+		{Number: 6, Props: map[string]string{propShared: "this"}, Flags: medium.FlagDeleting},
+	}}
+	if got := (sourceVersions{}).removed("this", 7, st); !slices.Equal(got, []uint64{3, 5}) {
+		t.Errorf("it deletes %v, want 3 and 5", got)
+	}
+}
