@@ -59,6 +59,15 @@ func (s *site) sync() {
 	clienttest.NoError(s.t, s.trySync())
 }
 
+// syncUntilLeft syncs until at most n versions are left. A reader's pin ends a moment after the reader.
+func (s *site) syncUntilLeft(n int) {
+	s.t.Helper()
+	clienttest.Eventually(s.t, "versions are deleted", func() bool {
+		s.sync()
+		return len(s.versions("disk", false)) <= n
+	})
+}
+
 func (s *site) demote() {
 	s.t.Helper()
 	s.ok(s.api.Mirrors.DemoteMirror(s.t.Context(), &atollv1.DemoteMirrorRequest{Name: "m"}))
@@ -209,11 +218,11 @@ func TestVersionsFollow(t *testing.T) {
 	for _, v := range []string{"disk@first", "disk@3", "disk@4"} {
 		east.remove(v)
 	}
-	west.sync()
+	west.syncUntilLeft(4)
 	west.has("bcdefaaa", "=bcaaaaaa! =bcdaaaaa =baaaaaaa* one=bcdefaaa")
 	west.protect(kept, false)
 	ok(west.api.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "clone", Now: true}))
-	clienttest.Eventually(t, "they go once nothing keeps them", func() bool { return west.trySync() == nil && len(west.versions("disk", false)) == 2 })
+	west.syncUntilLeft(2)
 
 	t.Log("a switch brings the last versions, and the former source keeps its own and gets no duplicates")
 	east.snapshot("", "g")
@@ -224,7 +233,7 @@ func TestVersionsFollow(t *testing.T) {
 	west.snapshot("three", "i")
 	east.sync()
 	west.remove("disk@one")
-	east.sync()
+	east.syncUntilLeft(4)
 	east.has("ihdefaaa", "=baaaaaaa* =gcdefaaa two=ghdefaaa three=ihdefaaa")
 
 	t.Log("after a split brain, the losing side keeps its own versions")

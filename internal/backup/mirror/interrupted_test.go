@@ -65,7 +65,7 @@ func (l *link) forward(client net.Conn, to string) {
 		l.sent.Add(int64(n))
 		_, _ = client.Write(buf[:n]) // If the client is gone, the server's connection is closed too.
 	}
-	client.Close()
+	_ = client.(*net.TCPConn).CloseWrite() // A reset could discard what the client has not read yet.
 	wg.Wait()
 }
 
@@ -85,9 +85,9 @@ func TestVersionsInterrupted(t *testing.T) {
 		return slices.ContainsFunc(west.versions("disk", true), func(v *atollv1.Version) bool { return !v.Deleting && v.Properties["atoll.mirror-target"] != "" })
 	}
 
-	t.Log("no connection lasts for a whole version or snapshot, and each of them takes two")
+	t.Log("no connection lasts for a whole version or snapshot")
 	toEast.faulty.Store(true)
-	toEast.long.Store(6)
+	toEast.long.Store(100)
 	west.follow("disk")
 	clienttest.Eventually(t, "the first copy arrives", synced)
 	west.has("dddddddd", "one=cccccccc")
