@@ -22,8 +22,8 @@ import (
 )
 
 // The versions that were made since the follower's snapshot arrive in order before the next one, which then
-// builds on them, so they share pages as they do at the source. Older versions, and any that have failed,
-// arrive after the snapshot is published, so that they cannot hold it up.
+// builds on them, so they share pages as they do at the source. They get one interval for that. All others are
+// the backlog, which arrives between snapshots, so that it cannot hold one up.
 //
 // An unfinished transfer is saved as a hidden, partial version, and not in the mirror's record. It thus
 // outlasts other transfers, and no server of an earlier release resumes it from another base (MR11).
@@ -47,20 +47,21 @@ type versionCopier struct {
 	o     *mediaset.Handle
 	p     *peer
 	src   sourceVersions
-	begun time.Time
+	limit uint64    // limit is the source's number of the snapshot. Later versions come with the next one.
+	until time.Time // until is when the step stops receiving versions.
 
 	bytes    int64 // bytes counts the data that have arrived.
 	complete bool  // complete says that nothing is left to copy.
 }
 
 func (g *Manager) newCopier(m catalog.Mirror, index int, o *mediaset.Handle, p *peer) *versionCopier {
-	return &versionCopier{g: g, m: m, index: index, o: o, p: p}
+	return &versionCopier{g: g, m: m, index: index, o: o, p: p, until: time.Now().Add(receiveTime)}
 }
 
 // list reads the source's versions, and applies their marks to those that are here.
 func (c *versionCopier) list(ctx context.Context, snapshot string) (err error) {
 	c.src, err = c.p.listVersions(ctx, c.m, c.index, snapshot)
-	c.begun = time.Now()
+	c.limit = c.src[snapshot].GetNumber()
 	if err != nil || c.src == nil {
 		return err
 	}
@@ -82,7 +83,10 @@ func (c *versionCopier) edit(ctx context.Context, change func(*medium.State)) er
 
 func (c *versionCopier) common() map[string]uint64 { return c.src.common(c.m, c.o.ID(), c.o.State()) }
 
-func (c *versionCopier) timeIsUp() bool { return time.Since(c.begun) >= receiveTime }
+// missing returns the marked versions that precede the snapshot and are not here, oldest first.
+func (c *versionCopier) missing() []*atollv1.Version {
+	return slices.DeleteFunc(c.src.missing(c.common()), func(v *atollv1.Version) bool { return v.Number > c.limit })
+}
 
 // beforeSnapshot receives the versions that precede the pending snapshot, and then the snapshot from the nearest
 // of them. If it returns false and no error, the caller receives the snapshot from its base instead. It drops the
@@ -97,24 +101,33 @@ func (c *versionCopier) beforeSnapshot(ctx context.Context) (handled bool, err e
 		}
 		return false, nil
 	}
-	snapshot, missing := c.src[pending.ID], c.src.missing(c.common())
-	backlog := len(missing) > 0 && missing[0].Number < c.src[pending.Base].GetNumber() // Newer ones wait, to keep the order.
-	for !resumes && !backlog && len(missing) > 0 && missing[0].Number < snapshot.Number {
+	snapshot, previous := c.src[pending.ID], c.src[pending.Base]
+	deadline := c.g.pendingSince(c.m).Add(c.m.Interval)
+	c.stopBy(deadline)
+	for _, v := range c.missing() {
+		if resumes || previous == nil || v.Number < previous.Number {
+			continue
+		}
+		if !time.Now().Before(deadline) { // The snapshot probably has most of the version's data, and is a better base.
+			if err := dropPartial(ctx, c.o, func(p *medium.Version) bool { return p.Props[propTarget] == sourceID(v) }); err != nil {
+				return true, err
+			}
+			break
+		}
 		before := c.bytes
-		done, err := c.copyVersion(ctx, missing[0])
+		done, err := c.copyVersion(ctx, v)
 		if err != nil && (c.bytes == before || !transient(err)) {
 			break
 		}
 		if !done || c.timeIsUp() {
 			return true, err
 		}
-		missing = missing[1:]
 	}
-	c.complete = c.removeDeleted(ctx) == nil && len(missing) == 0
+	c.complete = c.removeDeleted(ctx) == nil && len(c.missing()) == 0
 	if base := c.src.nearest(c.common(), snapshot); !resumes && (base == nil || base.Internal) {
 		return false, nil
 	}
-	_, err = c.fetch(ctx, snapshot, snapshotOptions(c.m, c.complete))
+	_, err = c.fetch(ctx, snapshot, snapshotOptions(c.m, c.complete), oneStep())
 	if err == nil || transient(err) || errors.Is(err, atoll.ErrNoSpace) {
 		return true, err
 	}
@@ -124,19 +137,28 @@ func (c *versionCopier) beforeSnapshot(ctx context.Context) (handled bool, err e
 // afterSnapshot receives for a while the versions that a follower's current snapshot lacks. It removes the
 // snapshot's propIncomplete when there are none.
 func (g *Manager) afterSnapshot(ctx context.Context, m catalog.Mirror, index int, o *mediaset.Handle) error {
+	idle, stop := g.while(ctx, m, func(now catalog.Mirror) bool { return now.Role == catalog.MirrorFollower && now.Pending == nil })
+	defer stop()
+	err := g.receiveBacklog(idle, m, index, o)
+	if idle.Err() != nil { // A snapshot or a promotion goes first.
+		return ctx.Err()
+	}
+	return err
+}
+
+func (g *Manager) receiveBacklog(ctx context.Context, m catalog.Mirror, index int, o *mediaset.Handle) error {
 	claim := g.opts.Memory.Share(budget.Mirrors).Claim()
 	defer claim.Release()
 	if err := claim.Wait(ctx, receiveBytes); err != nil {
 		return err
 	}
-	ctx, stop := g.while(ctx, m, func(now catalog.Mirror) bool { return now.Role == catalog.MirrorFollower })
-	defer stop()
 	p, err := g.peerOf(m)
 	if err != nil {
 		return err
 	}
 	defer p.close()
 	c, current := g.newCopier(m, index, o, p), m.VersionOf(m.Current(), o.ID())
+	c.stopBy(m.Current().Time.Add(m.Interval))
 	if err = c.copyMissing(ctx); errors.Is(err, atoll.ErrNotExist) { // The list may have changed since it was read.
 		err = c.copyMissing(ctx)
 	}
@@ -159,15 +181,12 @@ func (c *versionCopier) copyMissing(ctx context.Context) error {
 	}
 	var failures []error
 	finished := true
-	for _, v := range c.src.missing(c.common()) {
+	for _, v := range c.missing() {
 		done, err := c.copyVersion(ctx, v)
-		if errors.Is(err, errNotOffered) {
-			break
-		}
 		if err != nil {
 			failures = append(failures, fmt.Errorf("version %.80q: %w", cmp.Or(v.Name, strconv.FormatUint(v.Number, 10)), err))
 		}
-		if len(failures) == maxFailures || err == nil && (!done || c.timeIsUp()) {
+		if len(failures) == maxFailures || err == nil && !done || c.timeIsUp() {
 			finished = false
 			break
 		}
@@ -177,7 +196,7 @@ func (c *versionCopier) copyMissing(ctx context.Context) error {
 		err = c.removeDeleted(ctx)
 	}
 	if len(failures) > 0 {
-		lacking := len(c.src.missing(c.common()))
+		lacking := len(c.missing())
 		return fmt.Errorf("%s lacks %d of the source's versions: %w", naming.Called(c.o.Medium().Info()), lacking, failures[0])
 	}
 	c.complete = finished && err == nil
@@ -186,10 +205,13 @@ func (c *versionCopier) copyMissing(ctx context.Context) error {
 
 // copyVersion receives part of a version. Once it has all, one edit shows the version with its marks.
 func (c *versionCopier) copyVersion(ctx context.Context, v *atollv1.Version) (done bool, err error) {
+	if !c.hasHeadroom() {
+		return false, errNoHeadroom
+	}
 	id := sourceID(v)
 	whole := partialOptions(id, "", math.MaxInt64) // After a crash before the edit, no pages are left to send.
 	whole.Time = v.Time.AsTime()
-	number, err := c.fetch(ctx, v, whole)
+	number, err := c.fetch(ctx, v, whole, func() bool { return !c.timeIsUp() && c.hasHeadroom() })
 	if err == nil && number != 0 {
 		err = c.edit(ctx, func(st *medium.State) {
 			if made := st.Find(number); made != nil {
@@ -198,7 +220,7 @@ func (c *versionCopier) copyVersion(ctx context.Context, v *atollv1.Version) (do
 			}
 		})
 	}
-	if err == nil && number == 0 || transient(err) {
+	if err == nil && number == 0 || transient(err) || errors.Is(err, errNotOffered) || ctx.Err() != nil {
 		return false, err
 	}
 	// After a lasting failure the snapshots may need the space.
@@ -213,9 +235,9 @@ func transient(err error) bool {
 // errNotOffered says that a server of an earlier release has answered. The next snapshot tries again.
 var errNotOffered = fmt.Errorf("the server does not send versions: %w", atoll.ErrUnsupported)
 
-// fetch receives the pages of a listed version for receiveTime at most. If it gets all, it returns the
+// fetch receives the pages of a listed version while more is true. If it gets all, it returns the
 // number of a new version with the options opts. Otherwise it saves a partial version.
-func (c *versionCopier) fetch(ctx context.Context, v *atollv1.Version, opts volume.BackupOptions) (number uint64, err error) {
+func (c *versionCopier) fetch(ctx context.Context, v *atollv1.Version, opts volume.BackupOptions, more func() bool) (number uint64, err error) {
 	id := sourceID(v)
 	base, from, offset := c.startOf(v)
 	in, err := c.p.openPages(ctx, &atollv1.GetMirrorPagesRequest{
@@ -240,8 +262,13 @@ func (c *versionCopier) fetch(ctx context.Context, v *atollv1.Version, opts volu
 		return 0, err
 	}
 	defer w.Abort()
+	if base == nil && from != 0 && offset < in.layout.Size { // The rest may still have the pages of a base that is gone.
+		if err := w.Zero(ctx, offset, in.layout.Size-offset); err != nil {
+			return 0, err
+		}
+	}
 	at := catalog.MirrorProgress{Offset: offset}
-	done, err := in.copyTo(ctx, w, &at)
+	done, err := in.copyTo(ctx, w, &at, more)
 	c.bytes += at.Bytes
 	if done {
 		made, err := w.Commit(ctx, opts)
@@ -264,11 +291,12 @@ func (c *versionCopier) fetch(ctx context.Context, v *atollv1.Version, opts volu
 }
 
 // startOf says how to receive v: as its differences from base, from an offset on, applied to the local version from.
+// A version whose base is gone goes on without one, since each new snapshot could restart it. A snapshot starts again.
 func (c *versionCopier) startOf(v *atollv1.Version) (base *atollv1.Version, from uint64, offset int64) {
 	if p := partialOf(c.o, sourceID(v)); p != nil {
 		base = c.src[p.Props[propBase]]
 		offset, err := strconv.ParseInt(p.Props[propOffset], 10, 64)
-		if err == nil && (base != nil || p.Props[propBase] == "") {
+		if err == nil && (base != nil || p.Props[propBase] == "" || !v.Internal) {
 			return base, p.Number, min(offset, p.Size)
 		}
 	}
@@ -283,7 +311,7 @@ func (c *versionCopier) startOf(v *atollv1.Version) (base *atollv1.Version, from
 // any more. A version that a clone, a reader or a copy to a store uses waits for a later snapshot.
 func (c *versionCopier) removeDeleted(ctx context.Context) error {
 	wanted := map[string]bool{}
-	for _, v := range c.src.missing(c.common()) {
+	for _, v := range c.missing() {
 		wanted[sourceID(v)] = true
 	}
 	err := dropPartial(ctx, c.o, func(p *medium.Version) bool { return !wanted[p.Props[propTarget]] && !validID(p.Props[propTarget]) })

@@ -35,4 +35,6 @@
 //	    list of the same medium lacks it. A version that the other cluster never had therefore stays.
 //	MR11 Versions pass through a working state only while the record has no progress in it. A version
 //	    becomes visible whole and with its marks, and its failure does not keep a snapshot from arriving.
+//	MR12 Versions delay a snapshot by about one interval at most, and the first one not at all. They leave a
+//	    quarter of the space free, and no promotion waits for their backlog (versionlimits.go).
 package mirror

@@ -54,6 +54,18 @@ func (s *site) trySync() error {
 	return clienttest.ErrorOf(s.api.Mirrors.SyncMirror(s.t.Context(), &atollv1.SyncMirrorRequest{Name: "m"}))
 }
 
+// synced syncs, and reports whether all has arrived.
+func (s *site) synced() bool {
+	m, err := s.api.Mirrors.SyncMirror(s.t.Context(), &atollv1.SyncMirrorRequest{Name: "m"})
+	return err == nil && m.Error == ""
+}
+
+// reports syncs, and returns true if that succeeds and the mirror's error has a text.
+func (s *site) reports(text string) bool {
+	m, err := s.api.Mirrors.SyncMirror(s.t.Context(), &atollv1.SyncMirrorRequest{Name: "m"})
+	return err == nil && strings.Contains(m.Error, text)
+}
+
 func (s *site) sync() {
 	s.t.Helper()
 	clienttest.NoError(s.t, s.trySync())
@@ -177,7 +189,7 @@ func TestVersionsFollow(t *testing.T) {
 	clienttest.CreateVolume(t, east, "disk", "")
 	redis := clienttest.DialRedis(t, east)
 
-	t.Log("the first copy has the versions, and sends what they share once")
+	t.Log("the first copy has the versions, and sends only their differences")
 	east.snapshot("one", "aaaaaaaa")
 	plain := east.snapshot("", "b")
 	east.protect(east.snapshot("", ".c"), true)
@@ -189,8 +201,8 @@ func TestVersionsFollow(t *testing.T) {
 	west.follow("disk", "db0")
 	west.sync()
 	west.has("bcdeaaaa", "one=aaaaaaaa =bcaaaaaa! =bcdaaaaa*")
-	if sent := toEast.sent.Load(); sent > 15*chunk {
-		t.Errorf("%d bytes were sent for data of %d", sent, 12*chunk)
+	if sent := toEast.sent.Load(); sent > 18*chunk {
+		t.Errorf("%d bytes were sent for data of %d", sent, 15*chunk)
 	}
 	made, copied := east.versions("db0", false)[0], west.versions("db0", false)[0]
 	if copied.Memo != "note" || copied.Properties["mimei.ver"] != "7" || !proto.Equal(copied.Time, made.Time) {
@@ -205,6 +217,7 @@ func TestVersionsFollow(t *testing.T) {
 	east.protect("disk@first", true)
 	east.protect("disk@3", false)
 	east.release(plain)
+	west.sync()
 	east.snapshot("one", "....f")
 	west.sync()
 	west.has("bcdefaaa", "first=aaaaaaaa! =bcaaaaaa =bcdaaaaa =baaaaaaa* one=bcdefaaa")

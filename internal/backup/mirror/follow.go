@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -31,7 +32,7 @@ func (g *Manager) SyncMirror(ctx context.Context, r *atollv1.SyncMirrorRequest) 
 		})
 	}
 	if err == nil {
-		err = g.sync(ctx, m, restart)
+		err = exceptVersions(g.sync(ctx, m, restart))
 	}
 	if err == nil && r.Full {
 		if m, err = g.find(ctx, m.Name, m.ID); err == nil && m.Full {
@@ -57,8 +58,9 @@ func (g *Manager) sync(ctx context.Context, m catalog.Mirror, restart bool) erro
 	}
 	defer p.close()
 	for complete := false; err == nil && !complete; restart = false {
+		begun := time.Now()
 		if err = g.catchUp(ctx, m, p, restart); err == nil {
-			complete, err = g.catchUpVersions(ctx, m)
+			complete, err = g.catchUpVersions(ctx, m, begun)
 		}
 		g.recordOutcome(ctx, m, err)
 	}
@@ -68,26 +70,44 @@ func (g *Manager) sync(ctx context.Context, m catalog.Mirror, restart bool) erro
 // errVersionsMissing marks the failure of a sync that has published its snapshot.
 var errVersionsMissing = errors.New("the snapshot has arrived, but not all versions")
 
-// catchUpVersions receives the versions that the current snapshot lacks. It returns false when the next
-// snapshot is due or has begun to arrive, so that a long backlog does not age the mirror.
-func (g *Manager) catchUpVersions(ctx context.Context, m catalog.Mirror) (complete bool, err error) {
-	for begun := time.Now(); ; {
-		if m, err = g.find(ctx, m.Name, m.ID); err != nil || m.Current().ID == "" {
+// exceptVersions returns the error of a sync for a command. Missing versions do not fail it: the mirror's record reports them.
+func exceptVersions(err error) error {
+	if errors.Is(err, errVersionsMissing) {
+		return nil
+	}
+	return err
+}
+
+// catchUpVersions receives the versions that the current snapshot lacks, which was asked for at begun. It returns
+// false when the next snapshot is due or has begun to arrive, so that a long backlog does not age the mirror.
+func (g *Manager) catchUpVersions(ctx context.Context, m catalog.Mirror, begun time.Time) (complete bool, err error) {
+	for {
+		if m, err = g.find(ctx, m.Name, m.ID); err != nil || m.Current().ID == "" || m.Role != catalog.MirrorFollower {
 			return err == nil, err
 		}
+		count := int32(len(m.Media))
+		first := rand.Int32N(count) // Each medium gets its turn, also if there is never time for all.
 		all, err := eachMedium(m, func(i int32) (held, error) {
-			return g.step(ctx, m, &atollv1.StepMirrorRequest{Index: i, Receive: m.Current().ID})
+			q := &atollv1.StepMirrorRequest{Index: (first + i) % count}
+			if i == 0 || time.Since(begun) < m.Interval { // Otherwise the step only says whether versions are missing.
+				q.Receive = m.Current().ID
+			}
+			return g.step(ctx, m, q)
 		})
-		if now, _ := g.find(ctx, m.Name, m.ID); now.ID == m.ID && revision(now) != revision(m) {
-			continue // Another server has published a snapshot or changed the role.
-		}
+		now, _ := g.find(ctx, m.Name, m.ID)
 		switch {
+		case ctx.Err() != nil:
+			return false, ctx.Err()
+		case now.ID == m.ID && revision(now) != revision(m):
+			begun = time.Now() // Another server has published a snapshot or changed the role.
 		case err != nil:
 			return false, fmt.Errorf("%w: %w", errVersionsMissing, err)
 		case !slices.ContainsFunc(all, held.incomplete):
 			return true, nil
-		case m.Pending != nil || m.Role != catalog.MirrorFollower || time.Since(begun) >= m.Interval:
+		case now.Pending != nil:
 			return false, retry.Sleep(ctx, firstRetry)
+		case time.Since(begun) >= m.Interval:
+			return false, nil
 		}
 	}
 }

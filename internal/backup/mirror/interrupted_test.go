@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
@@ -69,7 +68,7 @@ func (l *link) forward(client net.Conn, to string) {
 	wg.Wait()
 }
 
-// Transfers of versions resume, and one that fails holds up neither the snapshots nor a forced promotion.
+// Transfers of versions resume, and one that fails holds up neither the snapshots nor a promotion.
 func TestVersionsInterrupted(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -80,7 +79,6 @@ func TestVersionsInterrupted(t *testing.T) {
 	first, second := east.snapshot("", "aaaaaaaa"), east.snapshot("", "bbbbbbbb")
 	east.snapshot("one", "cccccccc")
 	east.write("dddddddd")
-	synced := func() bool { return west.trySync() == nil }
 	hasPart := func() bool {
 		return slices.ContainsFunc(west.versions("disk", true), func(v *atollv1.Version) bool { return !v.Deleting && v.Properties["atoll.mirror-target"] != "" })
 	}
@@ -89,21 +87,17 @@ func TestVersionsInterrupted(t *testing.T) {
 	toEast.faulty.Store(true)
 	toEast.long.Store(100)
 	west.follow("disk")
-	clienttest.Eventually(t, "the first copy arrives", synced)
+	clienttest.Eventually(t, "the first copy arrives", west.synced)
 	west.has("dddddddd", "one=cccccccc")
 	east.rename(first, "late")
-	clienttest.Eventually(t, "an older version arrives", synced)
+	clienttest.Eventually(t, "an older version arrives", west.synced)
 	west.has("dddddddd", "one=cccccccc late=aaaaaaaa")
 
 	t.Log("half of a version arrives; that is reported, and snapshots and newer versions go on")
 	toEast.long.Store(1)
 	east.rename(second, "large")
 	const lacks = `lacks 1 of the source's versions: version "large"`
-	reported := func() bool {
-		err := west.trySync()
-		list, _ := west.api.Mirrors.ListMirrors(t.Context(), &atollv1.ListMirrorsRequest{Name: "m"})
-		return err != nil && strings.Contains(err.Error(), lacks) && strings.Contains(list.String(), "lacks 1 of")
-	}
+	reported := func() bool { return west.reports(lacks) }
 	clienttest.Eventually(t, "the version is reported", reported)
 	east.snapshot("two", "e")
 	east.demote()
@@ -113,12 +107,11 @@ func TestVersionsInterrupted(t *testing.T) {
 		t.Fatal("the part that has arrived is not kept")
 	}
 
-	t.Log("a promotion needs force, and discards the part")
-	_, err := west.api.Mirrors.PromoteMirror(t.Context(), &atollv1.PromoteMirrorRequest{Name: "m"})
-	if err == nil || !strings.Contains(api.Hint(err), "all writes have arrived") {
-		t.Fatalf("the promotion returns %v, with the hint %q", err, api.Hint(err))
+	t.Log("a promotion goes on without the version, says so, and discards the part")
+	m, err := west.api.Mirrors.PromoteMirror(t.Context(), &atollv1.PromoteMirrorRequest{Name: "m"})
+	if err != nil || !strings.Contains(m.Hint, "some versions of disk") {
+		t.Fatalf("the promotion returns %v: %v", m, err)
 	}
-	west.promote(true)
 	west.has("eddddddd", "one=cccccccc late=aaaaaaaa two=eddddddd")
 	if hasPart() {
 		t.Errorf("a partial version is left: %v", west.versions("disk", true))

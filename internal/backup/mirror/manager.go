@@ -74,6 +74,7 @@ type Manager struct {
 		sync.Mutex
 		answered map[string]int       // answered maps a remote to the index of the address that answered last.
 		paidUpTo map[string]time.Time // paidUpTo maps a remote to the time when its rate allows the next byte.
+		pending  map[string]sighting  // pending maps a mirror's name to the last snapshot that began to arrive here.
 	}
 }
 
@@ -83,6 +84,7 @@ var _ api.Mirrors = (*Manager)(nil)
 func New(o Options) *Manager {
 	g := newCaller()
 	g.opts, g.cat, g.media, g.log = o, o.Catalog, o.Media, o.Log
+	g.mu.pending = map[string]sighting{}
 	g.receivers = make(chan struct{}, receiversIn(o.Memory.Share(budget.Mirrors).Ceiling()))
 	return g
 }

@@ -103,7 +103,7 @@ func (g *Manager) receiveFromBase(ctx context.Context, m catalog.Mirror, index i
 		return err
 	}
 	defer w.Abort()
-	done, err := in.copyTo(ctx, w, &at)
+	done, err := in.copyTo(ctx, w, &at, oneStep())
 
 	// What has arrived is kept, also if the stream broke.
 	saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), mediaset.CloseTimeout)
@@ -222,9 +222,15 @@ func (in *pageStream) close() {
 	}
 }
 
-// copyTo writes the stream's pages for receiveTime at most, and advances at past those that are written.
-func (in *pageStream) copyTo(ctx context.Context, w *ingest.PageWriter, at *catalog.MirrorProgress) (done bool, err error) {
-	for begun := time.Now(); time.Since(begun) < receiveTime; {
+// oneStep returns a function that is true for receiveTime.
+func oneStep() func() bool {
+	begun := time.Now()
+	return func() bool { return time.Since(begun) < receiveTime }
+}
+
+// copyTo writes a batch of the stream's pages, and others while more is true. It advances at past those that are written.
+func (in *pageStream) copyTo(ctx context.Context, w *ingest.PageWriter, at *catalog.MirrorProgress, more func() bool) (done bool, err error) {
+	for first := true; first || more(); first = false {
 		batch, err := in.next()
 		var end int64
 		if err == nil {
@@ -243,7 +249,7 @@ func (in *pageStream) copyTo(ctx context.Context, w *ingest.PageWriter, at *cata
 			return w.WriteAt(ctx, data, e.Offset)
 		})
 		if errors.Is(err, atoll.ErrNoSpace) {
-			err = api.WithHint(err, `free space in this cluster or raise the quota, and the mirror resumes; or delete data at the source and run "atoll mirror sync" with --restart`)
+			err = api.WithHint(err, `free space in this cluster or raise the quota, and the mirror resumes; or delete data or versions at the source, since copies of versions take space too, and run "atoll mirror sync" with --restart`)
 		}
 		if err != nil {
 			return false, err

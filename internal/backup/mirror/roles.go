@@ -2,8 +2,8 @@ package mirror
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -140,16 +140,34 @@ func (g *Manager) PromoteMirror(ctx context.Context, r *atollv1.PromoteMirrorReq
 	if err == nil && m.Role != catalog.MirrorSource {
 		err = g.promote(ctx, m, r.Force)
 	}
+	var all []held
 	if err == nil {
-		_, err = g.align(ctx, m)
+		all, err = g.align(ctx, m)
 	}
 	if err != nil {
 		return nil, err
 	}
+	describe := g.describeCompared
 	if r.Force {
-		return g.describeNow(ctx, m)
+		describe = g.describeNow
 	}
-	return g.describeCompared(ctx, m)
+	out, err := describe(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	var lacking []string
+	for i, have := range all {
+		if have.incomplete() {
+			lacking = append(lacking, out.Media[i])
+		}
+	}
+	if len(lacking) > 0 {
+		g.log.Warn("mirror promoted before all versions were copied; they stay in the other cluster", "mirror", m.Name, "media", lacking)
+		if out.Error == "" {
+			out.Hint = fmt.Sprintf("some versions of %s may not have arrived; they stay in the other cluster, where %q lists them", strings.Join(lacking, ", "), "atoll versions")
+		}
+	}
+	return out, nil
 }
 
 func (g *Manager) promote(ctx context.Context, m catalog.Mirror, force bool) (err error) {
@@ -163,10 +181,8 @@ func (g *Manager) promote(ctx context.Context, m catalog.Mirror, force bool) (er
 			return err
 		}
 		if m.Role == catalog.MirrorFollower {
-			err := g.sync(ctx, m, false)
-			if errors.Is(err, errVersionsMissing) {
-				err = api.WithHint(err, fmt.Sprintf("all writes have arrived; %q goes on without those versions, which stay in the other cluster", "atoll mirror promote "+m.Name+" --force"))
-			}
+			err := g.catchUp(ctx, m, p, false) // Neither cluster is writable, so the backlog of versions must not delay this (MR12).
+			g.recordOutcome(ctx, m, err)
 			if err != nil {
 				return err
 			}
@@ -221,10 +237,10 @@ func (g *Manager) ResyncMirror(ctx context.Context, r *atollv1.ResyncMirrorReque
 		return nil, err
 	}
 	out := &atollv1.ResyncMirrorResponse{}
-	if err = g.sync(ctx, m, false); err != nil { // sync finds out whether the mirror has diverged.
+	if err = exceptVersions(g.sync(ctx, m, false)); err != nil { // sync finds out whether the mirror has diverged.
 		if now, _ := g.find(ctx, m.Name, m.ID); now.Diverged {
 			if out.Kept, err = g.keep(ctx, now); err == nil {
-				err = g.sync(ctx, now, false)
+				err = exceptVersions(g.sync(ctx, now, false))
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,7 +44,7 @@ func (h held) number(snapshot string) uint64 {
 	return 0
 }
 
-// lacksVersions follows the snapshots in the answer to a step that receives, if the snapshot is incomplete.
+// lacksVersions follows the snapshots in the answer to a step, if the received or else the current one is incomplete.
 const lacksVersions = "incomplete"
 
 func (h held) incomplete() bool { return len(h) > 0 && h[len(h)-1].Snapshot == lacksVersions }
@@ -121,7 +122,7 @@ func (g *Manager) StepMirror(ctx context.Context, r *atollv1.StepMirrorRequest) 
 		return nil, naming.Named(err, rec)
 	}
 	have := heldBy(o)
-	if r.Receive != "" && incomplete(o, r.Receive) {
+	if incomplete(o, cmp.Or(r.Receive, m.Current().ID)) {
 		have = append(have, &atollv1.MirrorVersion{Snapshot: lacksVersions})
 	}
 	// Other servers must be able to read the versions.
@@ -140,21 +141,27 @@ func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.S
 	}
 	switch {
 	case r.Receive != "":
-		if have.number(r.Receive) != 0 {
-			idle := m.Role == catalog.MirrorFollower && m.Pending == nil && mediaset.Mirrored(o.Medium().Info()) // MR11
-			if idle && r.Receive == m.Current().ID && incomplete(o, r.Receive) {
-				return g.afterSnapshot(ctx, m, int(r.Index), o)
+		arrived := have.number(r.Receive) != 0
+		if arrived {
+			idle := m.Role == catalog.MirrorFollower && m.Pending == nil // MR11
+			if !idle || r.Receive != m.Current().ID || !incomplete(o, r.Receive) {
+				return nil
 			}
-			return nil
-		}
-		if err := errors.Join(requireFollower(m), requirePending(m, r.Receive)); err != nil {
+		} else if err := errors.Join(requireFollower(m), requirePending(m, r.Receive)); err != nil {
 			return err
 		}
 		if !mediaset.Mirrored(o.Medium().Info()) {
 			return api.WithHint(fmt.Errorf("%s is writable, though its mirror follows: %w", naming.Called(o.Medium().Info()), atoll.ErrConflict),
 				fmt.Sprintf("restored metadata have forgotten a promotion: repeat %q", "atoll mirror promote "+m.Name+" --force"))
 		}
-		return g.receive(ctx, m, int(r.Index), o)
+		if arrived {
+			return g.afterSnapshot(ctx, m, int(r.Index), o)
+		}
+		err := g.receive(ctx, m, int(r.Index), o)
+		if errors.Is(err, atoll.ErrNoSpace) { // The parts of versions make way for the snapshot.
+			err = cmp.Or(dropPartial(ctx, o, func(p *medium.Version) bool { return p.Props[propTarget] != r.Receive }), err)
+		}
+		return err
 	case r.Keep != "":
 		return reveal(ctx, o, m.VersionOf(m.Snapshot(r.Keep), o.ID()), r.KeepAs)
 	}

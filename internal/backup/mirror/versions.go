@@ -29,8 +29,8 @@ const (
 	propOrigin = propPrefix + "origin"
 	// propShared has the ID of the mirror whose source has listed this version (MR10).
 	propShared = propPrefix + "shared"
-	// propProtected says that the version is protected because the source's is.
-	propProtected = propPrefix + "protected"
+	// PropProtected says that the version is protected only because the source's is.
+	PropProtected = propPrefix + "protected"
 )
 
 // mediaList returns the value of propMedia.
@@ -155,7 +155,10 @@ func (src sourceVersions) nearest(common map[string]uint64, v *atollv1.Version) 
 func copyProps(v *atollv1.Version) map[string]string {
 	props := map[string]string{}
 	maps.Copy(props, v.Properties)
-	maps.DeleteFunc(props, func(key, _ string) bool { return strings.HasPrefix(key, propPrefix) })
+	maps.DeleteFunc(props, func(key, _ string) bool {
+		// Schedules take the highest number for their newest version, which a copy need not be.
+		return strings.HasPrefix(key, propPrefix) || key == "schedule" || key == "schedule-time"
+	})
 	if v.Group != "" {
 		props["group"] = v.Group
 	}
@@ -198,15 +201,17 @@ func (src sourceVersions) applyMarks(mirrorID string, id atoll.MediumID, st *med
 
 // followProtection protects v if the source does, and ends only a protection that came from the source.
 func followProtection(v *medium.Version, protected bool) (changed bool) {
-	was := v.Flags
 	if protected {
-		v.Flags |= medium.FlagProtected
-		return setProp(v, propProtected, "true") || v.Flags != was
+		if changed = v.Flags&medium.FlagProtected == 0; changed {
+			v.Flags |= medium.FlagProtected
+			setProp(v, PropProtected, "true")
+		}
+		return changed
 	}
-	if v.Props[propProtected] != "" {
+	if v.Props[PropProtected] != "" {
 		v.Flags &^= medium.FlagProtected
 	}
-	return setProp(v, propProtected, "")
+	return setProp(v, PropProtected, "")
 }
 
 // removed returns the numbers of the versions that the source has had and deleted, except those that
@@ -214,7 +219,7 @@ func followProtection(v *medium.Version, protected bool) (changed bool) {
 func (src sourceVersions) removed(mirrorID string, id atoll.MediumID, st medium.State) (numbers []uint64) {
 	for i := range st.Versions {
 		v := &st.Versions[i]
-		protectedHere := v.Flags&medium.FlagProtected != 0 && v.Props[propProtected] == ""
+		protectedHere := v.Flags&medium.FlagProtected != 0 && v.Props[PropProtected] == ""
 		if !v.Hidden() && v.Props[propShared] == mirrorID && src[localID(id, v)] == nil && !protectedHere {
 			numbers = append(numbers, v.Number)
 		}

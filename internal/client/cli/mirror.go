@@ -155,6 +155,9 @@ func (a *App) printSynced(m *atollv1.Mirror) {
 	if m.Problem != nil {
 		a.Hint("%s; %s", m.Problem.Text, m.Problem.Fix)
 	}
+	if m.Error != "" && m.Error != m.Problem.GetText() {
+		a.Hint("%s", m.Error)
+	}
 }
 
 func (a *App) mirrorSync() *cobra.Command {
@@ -231,6 +234,9 @@ changes that have not arrived stay there.`,
 		}, func(m *atollv1.Mirror) {
 			fmt.Fprintf(a.Out, "mirror %s is writable here: %s\n", m.Name, strings.Join(m.Media, ", "))
 			a.Hint("not mirrored: unnamed versions unless protected or released, schedules, quotas, limits, logins, cluster settings")
+			if m.Error == "" && m.Hint != "" {
+				a.Hint("%s", m.Hint)
+			}
 			if force {
 				a.Hint("when the other cluster is back, run there: atoll mirror demote %s && atoll mirror resync %[1]s", m.Name)
 			}

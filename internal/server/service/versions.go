@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
+	"github.com/atollstore/atoll/internal/backup/mirror"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
@@ -375,6 +376,8 @@ func change(v *medium.Version, r *atollv1.UpdateVersionRequest) {
 		v.Memo = *r.Memo
 	}
 	if r.Protected != nil {
+		v.Props = maps.Clone(v.Props)
+		delete(v.Props, mirror.PropProtected) // A mirror's source cannot end a protection that was set here.
 		v.Flags &^= medium.FlagProtected
 		if *r.Protected {
 			v.Flags |= medium.FlagProtected

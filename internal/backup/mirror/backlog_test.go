@@ -1,0 +1,86 @@
+package mirror_test
+
+import (
+	"testing"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
+)
+
+// newPair returns a source with the volume "disk", and a cluster that reaches it through a link.
+func newPair(t *testing.T) (east, west *site, toEast *link) {
+	tiertest.Standard(t)
+	t.Parallel()
+	east, west = newSite(t), newSite(t)
+	toEast = newLink(t, east.APIAddr())
+	west.addRemote(east, toEast.addr)
+	clienttest.CreateVolume(t, east, "disk", "")
+	return east, west, toEast
+}
+
+// Each sync brings one batch of the version, and replaces the snapshot that was its base.
+func TestVersionOutlastsItsBase(t *testing.T) {
+	east, west, toEast := newPair(t)
+	old := east.snapshot("", "aaaaaa.a")
+	east.write("bbbbbbbb")
+	west.follow("disk")
+	west.sync()
+	toEast.faulty.Store(true)
+	toEast.long.Store(1 << 30)
+	east.rename(old, "old")
+	clienttest.Eventually(t, "the version arrives", west.synced)
+	west.has("bbbbbbbb", "old=aaaaaa.a")
+}
+
+// The source cannot end a protection that was set in the follower, before or after its own.
+func TestProtectionInFollowerLasts(t *testing.T) {
+	east, west, _ := newPair(t)
+	all := []string{east.snapshot("before", "a"), east.snapshot("after", "b"), east.snapshot("never", "c")}
+	west.follow("disk")
+	west.sync()
+	west.protect("disk@before", true)
+	for _, v := range all {
+		east.protect(v, true)
+	}
+	west.sync()
+	west.protect("disk@after", true)
+	west.sync()
+	for _, v := range all {
+		east.protect(v, false)
+		east.remove(v)
+	}
+	west.syncUntilLeft(2)
+	west.has("c", "before=a! after=b!")
+}
+
+// The version takes a minute at this rate, and the snapshot has no data.
+func TestFirstSnapshotPrecedesVersions(t *testing.T) {
+	east, west, _ := newPair(t)
+	east.snapshot("old", "aaaaaaaaaaaaaaaa")
+	dev := clienttest.OpenVolume(t, east, "disk")
+	clienttest.NoError(t, dev.Zero(t.Context(), 0, 16*chunk, true, false))
+	clienttest.Release(east, dev)
+	west.ok(west.api.Remotes.SetRemoteRate(t.Context(), &atollv1.SetRemoteRateRequest{Name: "other", Rate: 64 << 10}))
+	west.follow("disk")
+	clienttest.Eventually(t, "the follower can be promoted", func() bool {
+		return clienttest.ErrorOf(west.api.Mirrors.PromoteMirror(t.Context(), &atollv1.PromoteMirrorRequest{Name: "m", Force: true})) == nil
+	})
+	west.has("", "")
+}
+
+// A version would fit, but waits until there is headroom. Snapshots go on.
+func TestVersionsLeaveHeadroom(t *testing.T) {
+	east, west, _ := newPair(t)
+	old := east.snapshot("", "abbbbbbb")
+	east.write("b")
+	west.follow("disk")
+	west.sync()
+	west.ok(west.api.Names.SetQuota(t.Context(), &atollv1.SetQuotaRequest{Name: "disk", Bytes: 10 * chunk}))
+	east.rename(old, "old")
+	clienttest.Eventually(t, "the version is reported", func() bool { return west.reports("only while a quarter") })
+	west.has("bbbbbbbb", "")
+	west.ok(west.api.Names.SetQuota(t.Context(), &atollv1.SetQuotaRequest{Name: "disk"}))
+	clienttest.Eventually(t, "the version arrives", west.synced)
+	west.has("bbbbbbbb", "old=abbbbbbb")
+}
