@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,6 +43,11 @@ func (h held) number(snapshot string) uint64 {
 	}
 	return 0
 }
+
+// lacksVersions follows the snapshots in the answer to a step, if the received or else the current one is incomplete.
+const lacksVersions = "incomplete"
+
+func (h held) incomplete() bool { return len(h) > 0 && h[len(h)-1].Snapshot == lacksVersions }
 
 func heldBy(o *mediaset.Handle) (out held) {
 	for _, v := range o.State().Versions {
@@ -115,8 +121,12 @@ func (g *Manager) StepMirror(ctx context.Context, r *atollv1.StepMirrorRequest) 
 	if err := g.stepHere(ctx, o, r); err != nil {
 		return nil, naming.Named(err, rec)
 	}
+	have := heldBy(o)
+	if incomplete(o, cmp.Or(r.Receive, m.Current().ID)) {
+		have = append(have, &atollv1.MirrorVersion{Snapshot: lacksVersions})
+	}
 	// Other servers must be able to read the versions.
-	return &atollv1.StepMirrorResponse{Versions: heldBy(o)}, o.Volume().Settled(ctx)
+	return &atollv1.StepMirrorResponse{Versions: have}, o.Volume().Settled(ctx)
 }
 
 // stepHere runs a step at the primary. The caller holds the medium's lock in g.steps.
@@ -131,21 +141,34 @@ func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.S
 	}
 	switch {
 	case r.Receive != "":
-		if have.number(r.Receive) != 0 {
-			return nil
-		}
-		if err := errors.Join(requireFollower(m), requirePending(m, r.Receive)); err != nil {
+		arrived := have.number(r.Receive) != 0
+		if arrived {
+			idle := m.Role == catalog.MirrorFollower && m.Pending == nil // MR11
+			if !idle || r.Receive != m.Current().ID || !incomplete(o, r.Receive) {
+				return nil
+			}
+		} else if err := errors.Join(requireFollower(m), requirePending(m, r.Receive)); err != nil {
 			return err
 		}
 		if !mediaset.Mirrored(o.Medium().Info()) {
 			return api.WithHint(fmt.Errorf("%s is writable, though its mirror follows: %w", naming.Called(o.Medium().Info()), atoll.ErrConflict),
 				fmt.Sprintf("restored metadata have forgotten a promotion: repeat %q", "atoll mirror promote "+m.Name+" --force"))
 		}
-		return g.receive(ctx, m, int(r.Index), o)
+		if arrived {
+			return g.afterSnapshot(ctx, m, int(r.Index), o)
+		}
+		err := g.receive(ctx, m, int(r.Index), o)
+		if errors.Is(err, atoll.ErrNoSpace) { // The parts of versions make way for the snapshot.
+			err = cmp.Or(dropPartial(ctx, o, func(p *medium.Version) bool { return p.Props[propTarget] != r.Receive }), err)
+		}
+		return err
 	case r.Keep != "":
 		return reveal(ctx, o, m.VersionOf(m.Snapshot(r.Keep), o.ID()), r.KeepAs)
 	}
 	if err := g.applyRole(ctx, m, o, have); err != nil {
+		return err
+	}
+	if err := dropPartial(ctx, o, func(p *medium.Version) bool { return abandoned(m, p) }); err != nil {
 		return err
 	}
 	copied := g.cat.State().VersionsForRemotes(o.ID())
@@ -176,7 +199,7 @@ func (g *Manager) applyRole(ctx context.Context, m catalog.Mirror, o *mediaset.H
 			return err
 		}
 		props := ingest.SnapshotProps(o.Medium().Info(), m.Pending.ID)
-		props[propDemoted] = "true"
+		props[propDemoted], props[propMedia] = "true", mediaList(m)
 		_, err := o.Backup(ctx, volume.BackupOptions{Memo: memo(m), Protected: true, Flags: medium.FlagInternal, Props: props})
 		return err
 	}
