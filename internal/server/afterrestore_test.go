@@ -348,6 +348,7 @@ func testReconciliationThatMissedNodes(t *testing.T) {
 	eventually(t, "status names the missed disks", func() bool { return len(problemsWithCode(s, "disk-diverged")) == 3 })
 	wantReported(t, s, "restore-missed-nodes", "[4 5 6]")
 	time.Sleep(virtualtest.Limit(30*time.Second, 0)) // The nodes evict what they can.
+	rosters(t, old, 6)
 
 	mustStop(t, old)
 	restore()

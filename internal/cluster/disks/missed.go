@@ -27,7 +27,11 @@ func (d *Set) checkMissed(ctx context.Context, k *Disk) error {
 			return err
 		}
 	}
-	return d.cat.EnterLateNode(ctx, catalog.Node{ID: k.id.Node, Path: k.Path, Member: d.dataDir.ID(), Host: d.session().Process().Host})
+	err := d.cat.EnterLateNode(ctx, catalog.Node{ID: k.id.Node, Path: k.Path, Member: d.dataDir.ID(), Host: d.session().Process().Host})
+	if errors.Is(err, catalog.ErrMissed) {
+		_ = d.History.record(k.Path, k.id.Node) // Only the advice of status needs it.
+	}
+	return err
 }
 
 // holdsKnownMedium reports whether a disk whose node is not running has data of a medium with a record.
@@ -56,6 +60,6 @@ func (d *Set) holdsKnownMedium(ctx context.Context, k *Disk) (_ bool, err error)
 
 // missedFix is the advice for a disk that was refused with catalog.ErrMissed.
 func missedFix(host, path string, id atoll.NodeID) string {
-	return fmt.Sprintf(`stop the clients; if nothing was written since the restore, stop all servers, repeat the restore, and start them together; `+
+	return fmt.Sprintf(`stop the clients; if nothing was written since the restore, stop all servers, repeat the restore, and start this one before the last of the others; `+
 		`to discard the disk's data instead, empty it, and on %s: "atoll node replace %d %s"`, host, id, path)
 }

@@ -40,7 +40,7 @@ func (d *Set) openUsed(ctx context.Context, paths []string) (blank []string, err
 		hung = unanswered(ctx, paths, d.dirs.Probe)
 	}
 	fatal := func(err error) bool {
-		if err == nil {
+		if err == nil || errors.Is(err, catalog.ErrMissed) { // Status has to report such a disk.
 			return false
 		}
 		return !established || ctx.Err() != nil || catalogFailed(err)

@@ -102,7 +102,8 @@ func (c *comparer) gathered(st *catalog.State, found map[atoll.MediumID]medium.F
 	var missing []atoll.NodeID
 	up := 0
 	for _, n := range st.Nodes {
-		if n.State == catalog.NodeRemoved {
+		staysRefused := n.Missed && st.Restored != nil && st.Restored.Reverted
+		if n.State == catalog.NodeRemoved || staysRefused {
 			continue
 		}
 		if answers(n) {
@@ -139,7 +140,8 @@ func countGivenUp(st *catalog.State) (count int) {
 		}
 	}
 	for id, n := range st.Nodes {
-		if n.State == catalog.NodeRemoved && (members[id] || n.Disk.IsZero()) {
+		unknown := n.Disk.IsZero() && st.Restored != nil && n.Created.After(st.Restored.Taken)
+		if n.State == catalog.NodeRemoved && (members[id] || unknown) {
 			count++
 		}
 	}

@@ -81,7 +81,8 @@ func TestRemovedNodeCountsAsMissing(t *testing.T) {
 		}{
 			"up":                  {catalog.Node{Disk: disk, Up: true}, []atoll.NodeID{1, 2, 3}, nil},
 			"lost":                {catalog.Node{Disk: disk, State: catalog.NodeRemoved}, []atoll.NodeID{1, 2, 3}, atoll.ErrUnavailable},
-			"lost and never seen": {catalog.Node{State: catalog.NodeRemoved}, []atoll.NodeID{1, 2}, atoll.ErrUnavailable},
+			"lost and never seen": {catalog.Node{State: catalog.NodeRemoved, Created: time.Now()}, []atoll.NodeID{1, 2}, atoll.ErrUnavailable},
+			"given up long ago":   {catalog.Node{State: catalog.NodeRemoved}, []atoll.NodeID{1, 2}, nil},
 			"drained long ago":    {catalog.Node{Disk: disk, State: catalog.NodeRemoved}, []atoll.NodeID{1, 2}, nil},
 		} {
 			test.third.ID = 3
@@ -89,6 +90,7 @@ func TestRemovedNodeCountsAsMissing(t *testing.T) {
 				Nodes:    map[atoll.NodeID]catalog.Node{1: {ID: 1, Disk: disk, Up: true}, 2: {ID: 2, Disk: disk}, 3: test.third},
 				Copysets: map[atoll.CopysetID]catalog.Copyset{1: {ID: 1, Nodes: test.set}},
 				Copies:   map[int]bool{3: true},
+				Restored: &catalog.Restored{Taken: time.Now().Add(-2 * time.Hour)},
 			}
 			if err := comparer.gathered(st, nil); !errors.Is(err, test.want) {
 				t.Errorf("node 2 is down, and node 3 is %s: %v, want %v", name, err, test.want)

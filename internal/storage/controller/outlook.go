@@ -32,7 +32,7 @@ func Durability(st *catalog.State, problems []catalog.Problem) string {
 	case has("data-reverted"):
 		return "writes since the disks were copied are lost, unless the current disks come back"
 	case has("disk-diverged"):
-		return "a disk that is not in use has writes that the cluster lacks"
+		return "a disk that is not in use may have writes that the cluster lacks"
 	case has("data-unreadable", "shards-unreadable", string(catalog.DefectInDoubt)):
 		return "nothing is lost if the missing nodes come back with their disks"
 	case has("catalog-no-quorum"):
