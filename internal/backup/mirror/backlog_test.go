@@ -10,8 +10,6 @@ import (
 
 // newPair returns a source with the volume "disk", and a cluster that reaches it through a link.
 func newPair(t *testing.T) (east, west *site, toEast *link) {
-	tiertest.Standard(t)
-	t.Parallel()
 	east, west = newSite(t), newSite(t)
 	toEast = newLink(t, east.APIAddr())
 	west.addRemote(east, toEast.addr)
@@ -21,6 +19,8 @@ func newPair(t *testing.T) (east, west *site, toEast *link) {
 
 // Each sync brings one batch of the version, and replaces the snapshot that was its base.
 func TestVersionOutlastsItsBase(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
 	east, west, toEast := newPair(t)
 	old := east.snapshot("", "aaaaaa.a")
 	east.write("bbbbbbbb")
@@ -29,12 +29,21 @@ func TestVersionOutlastsItsBase(t *testing.T) {
 	toEast.faulty.Store(true)
 	toEast.long.Store(1 << 30)
 	east.rename(old, "old")
-	clienttest.Eventually(t, "the version arrives", west.synced)
+	before := toEast.sent.Load()
+	clienttest.Eventually(t, "the version arrives", func() bool {
+		done := west.synced()
+		if sent := toEast.sent.Load() - before; sent > 3*longBytes {
+			t.Fatalf("%d bytes were sent for a version that two connections carry", sent)
+		}
+		return done
+	})
 	west.has("bbbbbbbb", "old=aaaaaa.a")
 }
 
 // The source cannot end a protection that was set in the follower, before or after its own.
 func TestProtectionInFollowerLasts(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
 	east, west, _ := newPair(t)
 	all := []string{east.snapshot("before", "a"), east.snapshot("after", "b"), east.snapshot("never", "c")}
 	west.follow("disk")
@@ -56,6 +65,8 @@ func TestProtectionInFollowerLasts(t *testing.T) {
 
 // The version takes a minute at this rate, and the snapshot has no data.
 func TestFirstSnapshotPrecedesVersions(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
 	east, west, _ := newPair(t)
 	east.snapshot("old", "aaaaaaaaaaaaaaaa")
 	dev := clienttest.OpenVolume(t, east, "disk")
@@ -71,6 +82,8 @@ func TestFirstSnapshotPrecedesVersions(t *testing.T) {
 
 // A version would fit, but waits until there is headroom. Snapshots go on.
 func TestVersionsLeaveHeadroom(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
 	east, west, _ := newPair(t)
 	old := east.snapshot("", "abbbbbbb")
 	east.write("b")
