@@ -65,10 +65,10 @@ func (c *versionCopier) list(ctx context.Context, snapshot string) (err error) {
 	if err != nil || c.src == nil {
 		return err
 	}
-	if st := c.o.State(); !c.src.applyMarks(c.m.ID, c.o.ID(), &st) {
+	if st := c.o.State(); !c.src.applyMarks(c.tenure(), c.o.ID(), &st) {
 		return nil
 	}
-	return c.edit(ctx, func(st *medium.State) { c.src.applyMarks(c.m.ID, c.o.ID(), st) })
+	return c.edit(ctx, func(st *medium.State) { c.src.applyMarks(c.tenure(), c.o.ID(), st) })
 }
 
 func (c *versionCopier) edit(ctx context.Context, change func(*medium.State)) error {
@@ -80,6 +80,10 @@ func (c *versionCopier) edit(ctx context.Context, change func(*medium.State)) er
 		return nil
 	})
 }
+
+// tenure returns the value of propShared. What an earlier source has listed counts no more after a change of roles, because
+// the new source may only have failed to receive it.
+func (c *versionCopier) tenure() string { return fmt.Sprint(c.m.ID, "/", c.m.Since.UnixNano()) }
 
 func (c *versionCopier) common() map[string]uint64 { return c.src.common(c.m, c.o.ID(), c.o.State()) }
 
@@ -216,7 +220,7 @@ func (c *versionCopier) copyVersion(ctx context.Context, v *atollv1.Version) (do
 		err = c.edit(ctx, func(st *medium.State) {
 			if made := st.Find(number); made != nil {
 				made.Flags, made.Props = made.Flags&^medium.FlagInternal, copyProps(v)
-				c.src.applyMarks(c.m.ID, c.o.ID(), st)
+				c.src.applyMarks(c.tenure(), c.o.ID(), st)
 			}
 		})
 	}
@@ -315,7 +319,7 @@ func (c *versionCopier) removeDeleted(ctx context.Context) error {
 		wanted[sourceID(v)] = true
 	}
 	err := dropPartial(ctx, c.o, func(p *medium.Version) bool { return !wanted[p.Props[propTarget]] && !validID(p.Props[propTarget]) })
-	numbers, st := c.src.removed(c.m.ID, c.o.ID(), c.o.State()), c.g.cat.State()
+	numbers, st := c.src.removed(c.tenure(), c.o.ID(), c.o.State()), c.g.cat.State()
 	if err != nil || len(numbers) == 0 || st.DeletionPaused() {
 		return err
 	}

@@ -31,8 +31,8 @@
 //	    role and current snapshot are still those (conflict.go). No decision about data depends on it.
 //	MR9  A snapshot is published only after the rules, owners and access keys of its buckets (buckets.go). A
 //	    cluster accepts no key that a mirror has brought, and gets no user, until that mirror is promoted.
-//	MR10 A follower deletes a visible version only if the source of this mirror has listed it, and a later
-//	    list of the same medium lacks it. A version that the other cluster never had therefore stays.
+//	MR10 A follower deletes a visible version only if the source of this mirror has listed it since the last change of
+//	    roles, and a later list of the same medium lacks it. A version that the source never had therefore stays.
 //	MR11 Versions pass through a working state only while the record has no progress in it. A version
 //	    becomes visible whole and with its marks, and its failure does not keep a snapshot from arriving.
 //	MR12 Versions delay a snapshot by about one interval at most, and the first one not at all. They leave a

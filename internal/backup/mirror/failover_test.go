@@ -201,7 +201,7 @@ func TestVersionsFollow(t *testing.T) {
 	west.follow("disk", "db0")
 	west.sync()
 	west.has("bcdeaaaa", "one=aaaaaaaa =bcaaaaaa! =bcdaaaaa*")
-	if sent := toEast.sent.Load(); sent > 18*chunk {
+	if sent := toEast.sent.Load(); sent > 22*chunk { // The sync may interrupt one batch of the leader.
 		t.Errorf("%d bytes were sent for data of %d", sent, 15*chunk)
 	}
 	made, copied := east.versions("db0", false)[0], west.versions("db0", false)[0]
@@ -258,4 +258,13 @@ func TestVersionsFollow(t *testing.T) {
 	ok(west.api.Mirrors.ResyncMirror(ctx, &atollv1.ResyncMirrorRequest{Name: "m"}))
 	west.has("jhdefaaa", "=baaaaaaa* two=ghdefaaa three=ihdefaaa four-local=khdefaaa diverged=khdefaaa! four=jhdefaaa")
 	clienttest.CheckMedia(t, west, "disk", "db0")
+
+	t.Log("a former source keeps a version that the new source has not got back yet")
+	west.remove("disk@three")
+	east.demote()
+	west.promote(false)
+	east.sync()
+	if !slices.ContainsFunc(east.versions("disk", false), func(v *atollv1.Version) bool { return v.Name == "three" }) {
+		t.Error("the last copy of a version was deleted")
+	}
 }

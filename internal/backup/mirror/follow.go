@@ -79,7 +79,7 @@ func exceptVersions(err error) error {
 }
 
 // catchUpVersions receives the versions that the current snapshot lacks, which was asked for at begun. It returns
-// false when the next snapshot is due or has begun to arrive, so that a long backlog does not age the mirror.
+// false when the next snapshot is due or needs help, so that a long backlog does not age the mirror.
 func (g *Manager) catchUpVersions(ctx context.Context, m catalog.Mirror, begun time.Time) (complete bool, err error) {
 	for {
 		if m, err = g.find(ctx, m.Name, m.ID); err != nil || m.Current().ID == "" || m.Role != catalog.MirrorFollower {
@@ -105,11 +105,26 @@ func (g *Manager) catchUpVersions(ctx context.Context, m catalog.Mirror, begun t
 		case !slices.ContainsFunc(all, held.incomplete):
 			return true, nil
 		case now.Pending != nil:
-			return false, retry.Sleep(ctx, firstRetry)
+			if !g.awaitPending(ctx, m) {
+				return false, ctx.Err()
+			}
+			begun = time.Now()
 		case time.Since(begun) >= m.Interval:
 			return false, nil
 		}
 	}
+}
+
+// awaitPending gives another sync some time to finish its snapshot, and reports whether it has. A fresh snapshot would
+// interrupt that sync's backlog, and the two would take turns without end.
+func (g *Manager) awaitPending(ctx context.Context, m catalog.Mirror) bool {
+	for until := time.Now().Add(min(m.Interval, receiveTime)); retry.Sleep(ctx, firstRetry/4) == nil; {
+		now, err := g.find(ctx, m.Name, m.ID)
+		if err != nil || now.Pending == nil || time.Now().After(until) {
+			return err == nil && now.Pending == nil
+		}
+	}
+	return false
 }
 
 // recordOutcome notes how an attempt ended, unless it was canceled or the role has changed since.

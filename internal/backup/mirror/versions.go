@@ -27,7 +27,7 @@ const (
 	propMedia = propPrefix + "media"
 	// propOrigin, on a copy, has the ID of the version.
 	propOrigin = propPrefix + "origin"
-	// propShared has the ID of the mirror whose source has listed this version (MR10).
+	// propShared says in which mirror, and since which change of its roles, the source has listed this version (MR10).
 	propShared = propPrefix + "shared"
 	// PropProtected says that the version is protected only because the source's is.
 	PropProtected = propPrefix + "protected"
@@ -168,7 +168,7 @@ func copyProps(v *atollv1.Version) map[string]string {
 
 // applyMarks gives the versions that both clusters have the source's names, memos, protection and release.
 // It reports whether it has changed st. It replaces properties, and does not change them in place.
-func (src sourceVersions) applyMarks(mirrorID string, id atoll.MediumID, st *medium.State) (changed bool) {
+func (src sourceVersions) applyMarks(tenure string, id atoll.MediumID, st *medium.State) (changed bool) {
 	names := map[string]bool{}
 	var own []*medium.Version
 	release := st.Release
@@ -184,7 +184,7 @@ func (src sourceVersions) applyMarks(mirrorID string, id atoll.MediumID, st *med
 		}
 		changed = changed || v.Name != theirs.Name || v.Memo != theirs.Memo
 		v.Name, v.Memo, names[theirs.Name] = theirs.Name, theirs.Memo, true
-		changed = setProp(v, propShared, mirrorID) || changed
+		changed = setProp(v, propShared, tenure) || changed
 		changed = followProtection(v, theirs.Protected) || changed
 		if theirs.Release {
 			st.Release = v.Number
@@ -216,11 +216,11 @@ func followProtection(v *medium.Version, protected bool) (changed bool) {
 
 // removed returns the numbers of the versions that the source has had and deleted, except those that
 // were protected in this cluster (MR10).
-func (src sourceVersions) removed(mirrorID string, id atoll.MediumID, st medium.State) (numbers []uint64) {
+func (src sourceVersions) removed(tenure string, id atoll.MediumID, st medium.State) (numbers []uint64) {
 	for i := range st.Versions {
 		v := &st.Versions[i]
 		protectedHere := v.Flags&medium.FlagProtected != 0 && v.Props[PropProtected] == ""
-		if !v.Hidden() && v.Props[propShared] == mirrorID && src[localID(id, v)] == nil && !protectedHere {
+		if !v.Hidden() && v.Props[propShared] == tenure && src[localID(id, v)] == nil && !protectedHere {
 			numbers = append(numbers, v.Number)
 		}
 	}
