@@ -21,6 +21,7 @@ func TestRuleOutlastsStuckCheckpoint(t *testing.T) {
 	virtualtest.Run(t, func(t *testing.T) {
 		ctx, must := t.Context(), succeeds(t)
 		first := start(t, testConfig(t, testDir(t), "--roles", "controller,gateway"), Options{})
+		second := start(t, testConfig(t, testDir(t), clienttest.GatewayFlags(t, first)...), Options{})
 		addNode := func(host string) *Server {
 			flags := []string{"--roles", "node", "--host", host, "--disk", testDir(t), "--join", first.cfg.Listen, "--token", token(t, first, 0)}
 			return start(t, testConfig(t, testDir(t), flags...), Options{})
@@ -29,16 +30,18 @@ func TestRuleOutlastsStuckCheckpoint(t *testing.T) {
 		block[0] = 1
 		create := func(name string) {
 			must(c.Volumes.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 30, Replicas: 1}))
-			disk := dialNBD(t, first, name)
+			disk := dialNBD(t, second, name)
 			defer disk.Close()
 			noError(t, disk.WriteAt(ctx, block, atoll.BlockSize, true))
+			must(c.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{name}})) // This stores the map.
 		}
 		absent := addNode("absent")
 		create("closed")
 		create("stuck")
-		time.Sleep(time.Minute) // The media close, and the next primary has no map in its cache.
-		stuck := dialNBD(t, start(t, testConfig(t, testDir(t), clienttest.GatewayFlags(t, first)...), Options{}), "stuck")
+		time.Sleep(time.Minute)             // The media close, and the next primary has no map in its cache.
+		stuck := dialNBD(t, first, "stuck") // Only at the leader does a snapshot succeed without its checkpoint.
 		defer stuck.Close()
+		noError(t, stuck.ReadAt(ctx, make([]byte, atoll.BlockSize), 512<<20)) // This loads the map's node, but not its leaf.
 		mustStop(t, absent)
 		addNode("present")
 		time.Sleep(time.Minute)
