@@ -62,6 +62,7 @@ func TestWalksBesideGaps(t *testing.T) {
 		_, _ = tx.ZRem(key, member(s))
 		delete(model, s)
 	}
+	roundsWithGaps := 0
 	for range 1000 {
 		before := maps.Clone(model)
 		err := tx.Whole(func() error {
@@ -76,9 +77,12 @@ func TestWalksBesideGaps(t *testing.T) {
 		}
 		tx.Unit()
 		compare()
+		if len(tx.gaps.of) > 0 { // Gaps come and go, so the last round may have none.
+			roundsWithGaps++
+		}
 	}
-	if len(tx.gaps.of) == 0 {
-		t.Error("no gap was noted")
+	if roundsWithGaps < 100 {
+		t.Errorf("only %d of 1000 rounds had a gap", roundsWithGaps)
 	}
 }
 
