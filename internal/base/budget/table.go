@@ -31,6 +31,8 @@ const (
 	Copies         Name = "copies"
 	Forwarding     Name = "forwarding"
 	Journals       Name = "journals"
+	RedisCaches    Name = "redis-caches"
+	Checks         Name = "checks"
 )
 
 type kind int
@@ -74,6 +76,8 @@ func table() []row {
 		{SegmentIndexes, cache, 20},
 		{SegmentTables, cache, 20}, // This covers remaps, and what clones and versions have read of segment tables.
 		{Copies, cache, 10},        // This covers what was read from open copies in stores.
+		{RedisCaches, cache, 20},   // This covers compiled scripts, idle interpreters and the keys that clients cache.
+		{Checks, cache, 10},        // This covers the working memory of running checks.
 		// Forwarding covers batches that pass between replicas. Nothing waits for it: their senders go around a refusal.
 		{Forwarding, cache, 12},
 		// Journals covers the journals of mounts. They shrink at their checkpoints, for which their writers wait.
