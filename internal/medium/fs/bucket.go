@@ -217,8 +217,7 @@ func (c *Client) Sorted(ino uint64, from string, limit int) (list []SortedEntry,
 	}
 	defer f.exit()
 	if f.index.bucket.sorted.Load() {
-		end := key1(keySorted, ino+1)
-		err = f.index.scan(sortedKey(ino, from), end.one(), func(k, v []byte) (bool, error) {
+		err = f.scanNames(sortedKey(ino, from), func(k, v []byte) (bool, error) {
 			child, err := decodeCount(v)
 			list = append(list, SortedEntry{string(k[9:]), uint64(child)})
 			return len(list) < limit, err
@@ -243,8 +242,8 @@ func (f *FS) sortInMemory(ino uint64, from string, limit int) (list []SortedEntr
 		slices.SortFunc(list, func(a, b SortedEntry) int { return strings.Compare(a.Name, b.Name) })
 		list = list[:min(len(list), limit)]
 	}
-	start, end := key1(keyEntry, ino), key1(keyEntry, ino+1)
-	err = f.index.scan(start.one(), end.one(), func(_, v []byte) (bool, error) {
+	start := key1(keyEntry, ino)
+	err = f.scanNames(start.one(), func(_, v []byte) (bool, error) {
 		e, err := decodeEntry(v)
 		if name := e.sortedName(); name >= from {
 			list = append(list, SortedEntry{name, e.ino})

@@ -62,13 +62,14 @@
 //	F14 In a bucket, an entry's key in byte order changes in the same batch as the entry.
 //	F15 A rename over an existing name enters the index after the data of the file that it moves.
 //	F16 A version has all data that was written before it, synced or not.
+//	F17 While a directory is not locked, its cached range of keys is the same as in the index.
 //
 // # Locks
 //
 // recoveries.replaying, FS.gate (reading), recoveries.mu, FS.moves, inodes' tokens and then inodes, both by ascending
 // number, the counts of pages' users (until the batch is committed), then for memory
 // work: the allocator (which also reads the index), the dirty list,
-// the read leases, recoveries.conflicts, a client's holds, a shard of the inode cache.
+// the read leases, recoveries.conflicts, a client's holds, a shard of the inode cache, the name cache, the removed names.
 //
 // # What it does not do
 //

@@ -139,7 +139,7 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 		f.giveMemory()
 		return nil, fmt.Errorf("open file system: %w", err)
 	}
-	f.index = ix
+	f.index, ix.names.memory = ix, f.inodes.held
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	f.open, f.stopWaiting = context.WithCancel(f.ctx)
 	f.claim = vol.NewClaim()

@@ -24,7 +24,14 @@ type index struct {
 	synced atomic.Uint64 // commits that are durable
 	totals totals
 	bucket bucket
+	names  nameCache
+	sums   sums
 	counts sync.Mutex // held by the batch that changes how many users pages have
+
+	removed removedNames
+
+	// steps counts the lookups, the records and tombstones that scans have stepped over, and the operands that were summed.
+	steps atomic.Int64
 
 	// loading is set while Open runs. What it commits needs no free space: it may stay in memory,
 	// for the next Open would do it again.
@@ -36,8 +43,9 @@ type index struct {
 }
 
 func openIndex(ctx context.Context, vol *volume.Volume, o Options, table int64) (*index, error) {
+	ix := &index{loading: true, totals: totals{fold: make(chan struct{}, 1)}, bucket: bucket{unsorted: make(chan struct{}, 1)}}
 	po := &pebble.Options{
-		Cache: o.Memory.index.Cache(), Merger: merger(),
+		Cache: o.Memory.index.Cache(), Merger: merger(ix.noteSum),
 		MemTableSize: uint64(table), MemTableStopWritesThreshold: 4,
 		L0CompactionThreshold: 2, L0StopWritesThreshold: 1000, LBaseMaxBytes: 64 << 20,
 	}
@@ -48,7 +56,8 @@ func openIndex(ctx context.Context, vol *volume.Volume, o Options, table int64) 
 	if err != nil {
 		return nil, err
 	}
-	return &index{Index: x, loading: true, openedBelowMinimum: x.WouldWait(), totals: totals{fold: make(chan struct{}, 1)}, bucket: bucket{unsorted: make(chan struct{}, 1)}}, nil
+	ix.Index, ix.openedBelowMinimum = x, x.WouldWait()
+	return ix, nil
 }
 
 // get returns a copy of a value, ErrNotExist if there is none.
@@ -73,6 +82,7 @@ func (ix *index) confirm(err error) error {
 // view calls fn with a value that is valid during the call. It returns ErrNotExist only
 // if the key is known to be absent.
 func (ix *index) view(k []byte, fn func([]byte) error) error {
+	ix.steps.Add(1)
 	v, closer, err := ix.DB.Get(k)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return cmp.Or(ix.confirm(nil), ErrNotExist)
@@ -106,9 +116,15 @@ func (ix *index) closeIter(it *pebble.Iterator) error {
 // scan calls fn with all in [from, to) in order until it returns false. Keys and
 // values are valid during the call.
 func (ix *index) scan(from, to []byte, fn func(k, v []byte) (bool, error)) error {
+	_, err := ix.scanCounting(from, to, fn)
+	return err
+}
+
+// scanCounting is scan, and returns how many of its steps have led to no record.
+func (ix *index) scanCounting(from, to []byte, fn func(k, v []byte) (bool, error)) (wasted int, err error) {
 	it, err := ix.iter(from, to)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	for more := it.First(); more; more = more && err == nil && it.Next() {
 		v, verr := it.ValueAndErr()
@@ -117,7 +133,9 @@ func (ix *index) scan(from, to []byte, fn func(k, v []byte) (bool, error)) error
 		}
 		more, err = fn(it.Key(), v)
 	}
-	return cmp.Or(ix.closeIter(it), err)
+	steps := it.Stats().ForwardStepCount
+	ix.steps.Add(int64(steps[pebble.InternalIterCall]))
+	return steps[pebble.InternalIterCall] - steps[pebble.InterfaceCall], cmp.Or(ix.closeIter(it), err)
 }
 
 // prepare makes the index writable before the first change. Without space for that it
@@ -172,6 +190,7 @@ type batch struct {
 	b      *pebble.Batch
 	counts *pebble.Batch // of users of pages, for who reads what it has changed; or nil
 	err    error
+	names  []nameRecord // These changes are for the name cache.
 
 	freed   int64 // pages of the volume
 	deleted int64 // bytes of the index, roughly
@@ -183,9 +202,23 @@ type batch struct {
 func (ix *index) batch() *batch { return &batch{ix: ix, b: ix.NewBatch()} }
 
 // What goes wrong while a batch is filled is told by commit.
-func (b *batch) set(k, v []byte)      { b.note(b.b.Set(k, v, nil)) }
-func (b *batch) delete(k []byte)      { b.note(b.b.Delete(k, nil)) }
+func (b *batch) set(k, v []byte)      { b.note(b.b.Set(k, v, nil)); b.noteName(k, v) }
+func (b *batch) delete(k []byte)      { b.note(b.b.Delete(k, nil)); b.noteName(k, nil) }
 func (b *batch) drop(from, to []byte) { b.note(b.b.DeleteRange(from, to, nil)) }
+
+// deleteEach is drop for frequent use, because Pebble sorts all range deletions of a memtable again after each. It
+// deletes the committed records in the range, and returns their size.
+func (b *batch) deleteEach(from, to []byte) (bytes int64) {
+	err := b.ix.scan(from, to, func(k, v []byte) (bool, error) {
+		b.delete(k)
+		bytes += int64(len(k) + len(v))
+		return true, nil
+	})
+	if err != nil { // A range deletion needs no read.
+		b.drop(from, to)
+	}
+	return bytes
+}
 
 func (b *batch) note(err error) {
 	if err != nil && b.err == nil {
@@ -223,13 +256,16 @@ func (b *batch) commit() error {
 		b.note(ix.saveEra())
 	}
 	if b.err == nil {
+		ix.sums.commits.RLock()
 		b.note(ix.apply(b.b))
+		ix.sums.commits.RUnlock()
 	}
 	b.note(b.b.Close())
 	if b.err != nil {
 		ix.Fail(b.err)
 		return storageError(b.err)
 	}
+	ix.names.apply(b.names)
 	ix.Deleted(b.deleted)
 	if b.freed > 0 {
 		ix.freed(b.freed)

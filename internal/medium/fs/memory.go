@@ -61,6 +61,7 @@ func (f *FS) giveMemory() {
 // trimmer gives back inodes that others need, also when the file system is idle.
 func (f *FS) trimmer() {
 	for range retry.Every(f.ctx, time.Second) {
+		f.index.names.trim()
 		f.inodes.trim()
 	}
 }

@@ -43,8 +43,8 @@ func (c *Client) ReadDir(ino, cookie uint64, fn func(e *Entry) bool) error {
 	if cookie < 2 && !fn(&e) || gone {
 		return nil
 	}
-	from, to := key2(keyEntry, ino, max(cookie+1, firstCookie)), key1(keyEntry, ino+1)
-	return f.index.scan(from.two(), to.one(), func(k, v []byte) (bool, error) {
+	from := key2(keyEntry, ino, max(cookie+1, firstCookie))
+	return f.scanNames(from.two(), func(k, v []byte) (bool, error) {
 		d, err := decodeEntry(v)
 		e = Entry{Name: d.name, Ino: d.ino, Mode: uint32(d.kind) << 12, Cookie: beUint64(k[9:])}
 		return err == nil && fn(&e), err

@@ -88,20 +88,32 @@ func decodeTally(b []byte) (t tally, err error) {
 // merger has the index add tallies up; nothing else is merged. It is called like the one
 // that indexes of before had, for its name is in their tables; what keeps programs out
 // that know only that one is the format of the table of files (pebblefs.FS.Raise).
-func merger() *pebble.Merger {
-	return &pebble.Merger{Name: pebble.DefaultMerger.Name, Merge: func(_, value []byte) (pebble.ValueMerger, error) {
+func merger(summed func(id uint64, operands int)) *pebble.Merger {
+	return &pebble.Merger{Name: pebble.DefaultMerger.Name, Merge: func(key, value []byte) (pebble.ValueMerger, error) {
 		t, err := decodeTally(value)
-		return &summer{t}, err
+		if err == nil && len(key) != 9 {
+			err = fmt.Errorf("totals under a key of %d bytes: %w", len(key), atoll.ErrCorrupt)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return &summer{tally: t, id: beUint64(key[1:]), summed: summed}, nil
 	}}
 }
 
 // summer implements pebble.ValueMerger.
-type summer struct{ tally }
+type summer struct {
+	tally
+	id       uint64
+	operands int
+	summed   func(id uint64, operands int)
+}
 
 // MergeNewer implements pebble.ValueMerger.
 func (s *summer) MergeNewer(value []byte) error {
 	t, err := decodeTally(value)
 	s.add(t)
+	s.operands++
 	return err
 }
 
@@ -109,7 +121,10 @@ func (s *summer) MergeNewer(value []byte) error {
 func (s *summer) MergeOlder(value []byte) error { return s.MergeNewer(value) }
 
 // Finish implements pebble.ValueMerger.
-func (s *summer) Finish(bool) ([]byte, io.Closer, error) { return s.append(nil), nil, nil }
+func (s *summer) Finish(bool) ([]byte, io.Closer, error) {
+	s.summed(s.id, s.operands)
+	return s.append(nil), nil, nil
+}
 
 // totals knows the directories that have something to tell.
 type totals struct {
@@ -121,6 +136,9 @@ type totals struct {
 	mu      sync.Mutex
 	dirs    [2]map[uint64]bool // of this round and of the one that is folded
 	fold    chan struct{}      // holds a token while somebody folds, which includes waits
+
+	// undropped is the first round whose keys are left in the index. The token guards it.
+	undropped uint64
 
 	inodes atomic.Int64 // that have a name; in memory, so that statfs is exact and waits for nothing
 }
@@ -277,9 +295,13 @@ func (f *FS) fold(ctx context.Context) error {
 		return err
 	}
 	b := f.index.batch()
-	from, to := key1(keyTell, 0), key1(keyTell, round+1) // also of rounds that failed
-	b.drop(from.one(), to.one())
-	return b.commit()
+	from, to := key1(keyTell, t.undropped), key1(keyTell, round+1) // also of rounds that failed
+	b.deleteEach(from.one(), to.one())
+	if err := b.commit(); err != nil {
+		return err
+	}
+	t.undropped = round + 1
+	return f.index.storeSums()
 }
 
 // foldAll folds directories, those first that were made last: they are mostly below. After an

@@ -89,6 +89,9 @@ func (f *FS) find(dir *inode, name string) (e entry, err error) {
 func (f *FS) seek(dir *inode, name string) (e entry, err error) {
 	first := f.cookie(name)
 	k := key2(keyEntry, dir.ino, first)
+	if dir.rec.flags&flagCollided == 0 && f.index.removed.has(k) {
+		return entry{cookie: first}, cmp.Or(f.index.confirm(nil), ErrNotExist)
+	}
 	err = f.index.view(k.two(), func(v []byte) (err error) {
 		e, err = decodeEntry(v)
 		return err
@@ -147,6 +150,7 @@ func (f *FS) enterName(b *batch, dir *inode, cookie uint64, name string, in *ino
 	e := entry{ino: in.ino, kind: uint8(in.rec.mode >> 12), name: name}
 	b.set(k.two(), appendEntry(room[:0], e))
 	b.addSorted(dir.ino, e)
+	f.index.removed.forget(k)
 }
 
 func (f *FS) dropName(b *batch, dir *inode, cookie uint64) {
@@ -154,6 +158,7 @@ func (f *FS) dropName(b *batch, dir *inode, cookie uint64) {
 	k := key2(keyEntry, dir.ino, cookie)
 	b.delete(k.two())
 	b.deleted += int64(2 * len(k))
+	f.index.removed.add(k)
 }
 
 // Lookup returns what a name in a directory means.
@@ -664,8 +669,7 @@ func (f *FS) destroy(in *inode, b *batch) error {
 	in.segs, in.regions = nil, nil
 	if in.rec.flags&flagXattrs != 0 {
 		from, to := key1(keyAttr, in.ino), key1(keyAttr, in.ino+1)
-		b.drop(from.one(), to.one())
-		b.deleted += entryBytes // a guess that costs no read
+		b.deleted += b.deleteEach(from.one(), to.one())
 	}
 	k := key1(keyInode, in.ino)
 	b.delete(k.one())
