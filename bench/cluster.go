@@ -28,6 +28,7 @@ import (
 type cluster struct {
 	bin, dir string
 	host     *namespace // nil: loopback
+	group    *cgroup    // nil: that of this process
 	port     int
 	args     []string
 	demo     bool // The server is a demo, which can delay its disks.
@@ -88,7 +89,7 @@ func (c *cluster) start(ctx context.Context) error {
 	if c.demo {
 		args = append([]string{"demo", "--dir", c.dir, "--nbd", "none", "--listen", c.address()}, c.args...)
 	}
-	cmd := exec.Command(c.bin, args...)
+	cmd := c.group.command(c.bin, args...)
 	cmd.Stderr = os.Stderr
 	cmd.Env = append(os.Environ(), "ATOLL_FOLLOW_AFTER=0") // A gateway stays one. Older binaries would refuse the flag.
 	if err := c.host.within(cmd.Start); err != nil {

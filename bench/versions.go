@@ -47,6 +47,8 @@ var scenarios = []scenario{
 	{"s3 uploads", (*versionsBench).s3Uploads},
 	{"memory usual", (*versionsBench).memoryUsual},
 	{"memory tenfold", (*versionsBench).memoryTenfold},
+	limitScenario(1024, 10_000),
+	limitScenario(320, 1000),
 	{"growth", (*versionsBench).growth},
 }
 
