@@ -3,6 +3,7 @@ package fs
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -139,12 +140,41 @@ func (f *FS) eachOrphan(fn func(ino uint64) error) error {
 // discarded them.
 func (a *allocator) free(b *batch, r run) {
 	a.put(b, keyFreed, r)
-	b.freed += r.n
+	b.freed, b.freedSpan = b.freed+r.n, b.freedSpan.span(r)
+}
+
+// span returns the shortest run that contains two, of which either may be empty.
+func (r run) span(other run) run {
+	if r.n == 0 || other.n == 0 {
+		return cmp.Or(r, other)
+	}
+	at := min(r.at, other.at)
+	return run{at, max(r.end(), other.end()) - at}
+}
+
+// freedSpan contains the runs that were freed since the discarder last scanned. Outside it are only tombstones.
+type freedSpan struct {
+	mu sync.Mutex
+	run
+}
+
+func (s *freedSpan) add(r run) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.run = s.span(r)
+}
+
+func (s *freedSpan) take() (r run) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r, s.run = s.run, run{}
+	return r
 }
 
 // noteFreed counts the pages that a batch has freed. It comes after the commit, so the
 // discarder finds in the index all that it finds counted.
-func (a *allocator) noteFreed(pages int64) {
+func (a *allocator) noteFreed(pages int64, span run) {
+	a.freedSpan.add(span)
 	n := a.freed.Add(pages)
 	a.f.claim.SetFreeing(n * pageSize)
 	if n > holdPages {
@@ -160,7 +190,7 @@ func (a *allocator) countFreed() error {
 		pages += n
 		return true, err
 	})
-	a.noteFreed(pages)
+	a.noteFreed(pages, run{dataStart, math.MaxInt64 - dataStart})
 	a.wake()
 	return err
 }
@@ -207,9 +237,11 @@ func (f *FS) discardFreed(ctx context.Context) error {
 	if pages == 0 {
 		return nil
 	}
-	for from := int64(dataStart); from != 0; {
+	span := a.freedSpan.take()
+	for from := span.at; from != 0; {
 		var err error
-		if from, err = f.discard(ctx, from); err != nil {
+		if from, err = f.discard(ctx, from, span.end()); err != nil {
+			a.freedSpan.add(span)
 			return err
 		}
 	}
@@ -218,10 +250,10 @@ func (f *FS) discardFreed(ctx context.Context) error {
 	return nil
 }
 
-// discard discards a batch of freed runs, starting at page from, and marks them as free. It returns the page
+// discard discards a batch of freed runs that start in [from, to), and marks them as free. It returns the page
 // to continue at, or 0 at the end.
-func (f *FS) discard(ctx context.Context, from int64) (next int64, err error) {
-	keys, next, err := f.runs(keyFreed, from)
+func (f *FS) discard(ctx context.Context, from, to int64) (next int64, err error) {
+	keys, next, err := f.runs(keyFreed, from, to)
 	if err != nil || len(keys) == 0 {
 		return 0, err
 	}
@@ -260,16 +292,16 @@ func (f *FS) discard(ctx context.Context, from int64) (next int64, err error) {
 	return next, b.commit()
 }
 
-// runs returns up to discardRuns runs of a kind from a page on, and where there may be more, 0
+// runs returns up to discardRuns runs of a kind that start in [from, to), and where there may be more, 0
 // at the end.
-func (f *FS) runs(kind byte, from int64) (list []run, next int64, err error) {
-	k := key1(kind, uint64(from))
-	err = f.index.scan(k.one(), []byte{kind + 1}, func(k, v []byte) (bool, error) {
+func (f *FS) runs(kind byte, from, to int64) (list []run, next int64, err error) {
+	start, end := key1(kind, uint64(from)), key1(kind, uint64(to))
+	err = f.index.scan(start.one(), end.one(), func(k, v []byte) (bool, error) {
 		n, err := decodeCount(v)
 		list = append(list, run{int64(beUint64(k[1:])), n})
 		return len(list) < discardRuns, err
 	})
-	if len(list) == discardRuns {
+	if len(list) == discardRuns && list[len(list)-1].end() < to {
 		next = list[len(list)-1].end()
 	}
 	return list, next, err
@@ -290,7 +322,7 @@ func (f *FS) mapped(ctx context.Context, r run) (pages int64, err error) {
 func (f *FS) discardLeaked(ctx context.Context) (leaked int64, err error) {
 	for from := int64(dataStart); from != 0; {
 		var list []run
-		if list, from, err = f.runs(keyFree, from); err != nil {
+		if list, from, err = f.runs(keyFree, from, math.MaxInt64); err != nil {
 			return leaked, err
 		}
 		for _, r := range list {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/clock"
 	"github.com/atollstore/atoll/internal/medium/volume"
 )
@@ -84,6 +85,8 @@ type FS struct {
 
 	giveTable func() // gives their memory back
 
+	nameMemory *budget.Part // The name cache counts here.
+
 	gate  sync.RWMutex // held for reading by whatever changes something
 	moves sync.Mutex   // held while a directory changes its parent
 
@@ -139,7 +142,7 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 		f.giveMemory()
 		return nil, fmt.Errorf("open file system: %w", err)
 	}
-	f.index, ix.names.memory = ix, f.inodes.held
+	f.index, ix.names.memory = ix, f.nameMemory
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	f.open, f.stopWaiting = context.WithCancel(f.ctx)
 	f.claim = vol.NewClaim()

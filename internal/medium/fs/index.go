@@ -36,7 +36,7 @@ type index struct {
 	// loading is set while Open runs. What it commits needs no free space: it may stay in memory,
 	// for the next Open would do it again.
 	loading bool
-	freed   func(pages int64) // hears of the pages that a committed batch has freed
+	freed   func(pages int64, span run) // hears of the pages that a committed batch has freed
 
 	// openedBelowMinimum says that Open must not write, because that would wait for replicas.
 	openedBelowMinimum bool
@@ -190,10 +190,11 @@ type batch struct {
 	b      *pebble.Batch
 	counts *pebble.Batch // of users of pages, for who reads what it has changed; or nil
 	err    error
-	names  []nameRecord // These changes are for the name cache.
+	names  []*nameRecord // These changes are for the name cache.
 
-	freed   int64 // pages of the volume
-	deleted int64 // bytes of the index, roughly
+	freed     int64 // pages of the volume
+	freedSpan run   // contains them
+	deleted   int64 // bytes of the index, roughly
 
 	counting bool // it changes totals, in this round
 	round    uint64
@@ -268,7 +269,7 @@ func (b *batch) commit() error {
 	ix.names.apply(b.names)
 	ix.Deleted(b.deleted)
 	if b.freed > 0 {
-		ix.freed(b.freed)
+		ix.freed(b.freed, b.freedSpan)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ const inodeBytes = 768
 type Memory struct {
 	index  *pebblefs.Memory
 	dirty  *budget.Share // data that are not in a volume yet
-	inodes *budget.Share // Read leases count here too.
+	inodes *budget.Share // Read leases and cached names count here too.
 }
 
 // NewMemory returns a share of memory: half for indexes, a third for data on their way, and the
@@ -39,7 +39,7 @@ func (m *Memory) Close() { m.index.Close() }
 func (f *FS) takeMemory() {
 	m := f.opts.Memory
 	f.inodes.held, f.dirty.bytes = m.inodes.Join(nil), m.dirty.Join(nil)
-	f.leases.memory = m.inodes.Join(nil)
+	f.leases.memory, f.nameMemory = m.inodes.Join(nil), m.inodes.Join(nil)
 	f.table, f.giveTable = m.index.MinMemtable(), func() {} // for what is read from its log
 	if f.opts.ReadOnly {
 		f.dirty.bytes.Leave()
@@ -53,6 +53,7 @@ func (f *FS) takeMemory() {
 func (f *FS) giveMemory() {
 	f.inodes.drop()
 	f.inodes.held.Leave()
+	f.nameMemory.Leave()
 	f.leases.memory.Leave()
 	f.dirty.bytes.Leave()
 	f.giveTable()

@@ -22,64 +22,86 @@ const (
 	maxCachedNames = 2048
 	// maxNameCacheBytes bounds the ranges of one file system.
 	maxNameCacheBytes = 16 << 20
-	// nameBytes and rangeBytes are about what a name and a range take beside their keys and values.
-	nameBytes, rangeBytes = 64, 256
-	// namesPerCopy is how many names a listing takes from the cache at once.
-	namesPerCopy = 64
+	// nameBytes and dirBytes are about what a name and a directory take beside keys and values.
+	nameBytes, dirBytes = 80, 256
 )
 
 // nameCache holds ranges of the keys of directories.
 type nameCache struct {
-	memory *budget.Part // The cache counts in the memory of the inodes.
+	memory *budget.Part
 	used   atomic.Int64
 
-	mu     sync.Mutex
-	ranges map[dirKey]*nameRange
+	mu   sync.Mutex
+	dirs map[dirKey]*cachedDir
 }
 
 // dirKey is the prefix of a directory's keys, in the order of cookies or of bytes.
 type dirKey [9]byte
 
-// nameRange has all records from one key up to another, in order. A range that only counts steps is empty.
-type nameRange struct {
-	from, to string
-	records  []nameRecord
-	bytes    int64
-	wasted   int // It starts below zero after a load, so that loads never cost more than the listings have wasted.
+// cachedDir is a directory whose listings have wasted steps.
+type cachedDir struct {
+	names   nameRange // It is empty until the first load.
+	wasted  int       // It starts below zero after a load, so that loads cost no more than listings have wasted.
+	loading bool
+	pending []*nameRecord // These changes were made during the load.
 }
 
-// nameRecord is never changed. In a batch, a nil value stands for a deletion.
+// nameRange has all records from one key up to another, in order. Its slice is replaced, never changed, so that a
+// listing sees one state.
+type nameRange struct {
+	from, to string
+	records  []*nameRecord
+	bytes    int64
+}
+
+// nameRecord is never changed. Among changes, a nil value stands for a deletion.
 type nameRecord struct{ key, value []byte }
 
-func (r nameRecord) size() int64 { return int64(len(r.key) + len(r.value) + nameBytes) }
+func newNameRecord(k, v []byte) *nameRecord { return &nameRecord{bytes.Clone(k), bytes.Clone(v)} }
 
-func newNameRecord(k, v []byte) nameRecord { return nameRecord{bytes.Clone(k), bytes.Clone(v)} }
+func (r *nameRecord) size() int64 { return int64(len(r.key) + len(r.value) + nameBytes) }
 
-func (r *nameRange) covers(k []byte) bool { return r != nil && r.from <= string(k) && string(k) < r.to }
+func (r *nameRange) covers(k []byte) bool { return r.from <= string(k) && string(k) < r.to }
 
 func (r *nameRange) search(k []byte) (int, bool) {
-	return slices.BinarySearchFunc(r.records, k, func(r nameRecord, k []byte) int { return bytes.Compare(r.key, k) })
+	return slices.BinarySearchFunc(r.records, k, func(r *nameRecord, k []byte) int { return bytes.Compare(r.key, k) })
+}
+
+// apply makes a change if it is in the range.
+func (r *nameRange) apply(change *nameRecord) {
+	if !r.covers(change.key) {
+		return
+	}
+	i, found := r.search(change.key)
+	rest := r.records[i:]
+	if found {
+		rest, r.bytes = rest[1:], r.bytes-rest[0].size()
+	}
+	var added []*nameRecord
+	if change.value != nil {
+		added, r.bytes = []*nameRecord{change}, r.bytes+change.size()
+	}
+	r.records = slices.Concat(r.records[:i], added, rest)
+	if len(r.records) > maxCachedNames {
+		last := r.records[maxCachedNames]
+		r.to, r.records, r.bytes = string(last.key), r.records[:maxCachedNames], r.bytes-last.size()
+	}
 }
 
 // scanNames is index.scan for the keys of a directory from one on. The caller has not locked the directory.
 func (f *FS) scanNames(from []byte, fn func(k, v []byte) (bool, error)) error {
-	c, end := &f.index.names, key1(from[0], beUint64(from[1:])+1)
-	at := from
-	for c.used.Load() > 0 {
-		var buf [namesPerCopy]nameRecord
-		records, next := c.copy(buf[:0], at)
-		if next == nil {
-			break
-		}
+	c, at, end := &f.index.names, from, key1(from[0], beUint64(from[1:])+1)
+	if r := c.rangeOf(dirKey(from)); r.covers(from) {
 		if err := f.index.confirm(nil); err != nil {
 			return err
 		}
-		for _, r := range records {
-			if more, err := fn(r.key, r.value); !more || err != nil {
+		i, _ := r.search(from)
+		for _, record := range r.records[i:] {
+			if more, err := fn(record.key, record.value); !more || err != nil {
 				return err
 			}
 		}
-		if at = next; bytes.Equal(at, end.one()) {
+		if at = []byte(r.to); bytes.Equal(at, end.one()) {
 			return nil
 		}
 	}
@@ -90,89 +112,95 @@ func (f *FS) scanNames(from []byte, fn func(k, v []byte) (bool, error)) error {
 	return err
 }
 
-// copy appends the next cached records from a key on, and returns the key after them. That is nil if none are cached.
-func (c *nameCache) copy(buf []nameRecord, from []byte) (_ []nameRecord, next []byte) {
+func (c *nameCache) rangeOf(dir dirKey) (r nameRange) {
+	if c.used.Load() == 0 {
+		return r
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r := c.ranges[dirKey(from)]
-	if !r.covers(from) {
-		return nil, nil
+	if d := c.dirs[dir]; d != nil {
+		r = d.names
 	}
-	i, _ := r.search(from)
-	if rest := r.records[i:]; len(rest) > namesPerCopy {
-		return append(buf, rest[:namesPerCopy]...), rest[namesPerCopy].key
-	}
-	return append(buf, r.records[i:]...), []byte(r.to)
+	return r
 }
 
 // noteWaste counts the steps that a listing has wasted, and reports whether the directory's names are due to be loaded.
 func (c *nameCache) noteWaste(dir dirKey, steps int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r := c.ranges[dir]
-	if r == nil {
-		r = &nameRange{bytes: rangeBytes}
-		c.put(dir, r)
+	d := c.dirs[dir]
+	if d == nil {
+		if c.dirs == nil {
+			c.dirs = map[dirKey]*cachedDir{}
+		}
+		c.shrink(dirBytes)
+		d = &cachedDir{}
+		c.dirs[dir] = d
+		c.count(dirBytes)
 	}
-	if r.wasted += steps; r.wasted < minWastedSteps {
-		return false
-	}
-	r.wasted = 0
-	return true
+	d.wasted += steps
+	return d.wasted >= minWastedSteps
 }
 
 // loadNames caches a directory's records from a key on. It extends a range that has this key, and replaces any other.
 // If it fails, listings go on without the cache.
 func (f *FS) loadNames(from, end []byte) {
-	dir, err := f.dir(beUint64(from[1:])) // No batch changes the names of a locked directory.
-	if err != nil {
+	c := &f.index.names
+	d, r := c.beginLoad(from)
+	if d == nil {
 		return
 	}
-	defer f.release(dir)
-	c, r := &f.index.names, nameRange{from: string(from), to: string(from), bytes: rangeBytes}
-	c.mu.Lock()
-	if old := c.ranges[dirKey(from)]; old.covers(from) {
-		r, r.records = *old, slices.Clone(old.records)
-	}
-	c.mu.Unlock()
-	if len(r.records) == maxCachedNames {
-		return
-	}
-	start := []byte(r.to)
+	wasted, start := 0, []byte(r.to)
 	r.to = string(end)
-	wasted, err := f.index.scanCounting(start, end, func(k, v []byte) (bool, error) {
-		if len(r.records) == maxCachedNames {
-			r.to = string(k)
-			return false, nil
-		}
-		record := newNameRecord(k, v)
-		r.records, r.bytes = append(r.records, record), r.bytes+record.size()
-		return true, nil
-	})
-	if err != nil {
-		return
+	dir, err := f.dir(beUint64(from[1:]))
+	if err == nil {
+		f.release(dir) // Batches that began while the cache was empty, and so do not tell it, have ended.
+		wasted, err = f.index.scanCounting(start, end, func(k, v []byte) (bool, error) {
+			if len(r.records) == maxCachedNames {
+				r.to = string(k)
+				return false, nil
+			}
+			record := newNameRecord(k, v)
+			r.records, r.bytes = append(r.records, record), r.bytes+record.size()
+			return true, nil
+		})
 	}
-	r.wasted = -wasted
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.put(dirKey(from), &r)
+	c.endLoad(dirKey(from), d, r, wasted, err)
 }
 
-// put gives a directory a range, or none. The caller holds c.mu.
-func (c *nameCache) put(dir dirKey, r *nameRange) {
-	if old := c.ranges[dir]; old != nil {
-		delete(c.ranges, dir)
-		c.count(-old.bytes)
-	}
-	if r == nil {
+// endLoad gives a directory the range that was loaded, unless the load has failed or the directory was dropped meanwhile.
+func (c *nameCache) endLoad(dir dirKey, d *cachedDir, r nameRange, wasted int, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	pending := d.pending
+	d.loading, d.pending, d.wasted = false, nil, -wasted
+	if err != nil || c.dirs[dir] != d {
 		return
 	}
-	if c.ranges == nil {
-		c.ranges = map[dirKey]*nameRange{}
+	for _, change := range pending {
+		r.apply(change)
 	}
-	c.shrink(r.bytes)
-	c.ranges[dir] = r
-	c.count(r.bytes)
+	c.count(r.bytes - d.names.bytes)
+	d.names = r
+	c.shrink(0)
+}
+
+// beginLoad returns the range that a load extends. The directory is nil if there is nothing to load.
+func (c *nameCache) beginLoad(from []byte) (*cachedDir, nameRange) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d, r := c.dirs[dirKey(from)], nameRange{from: string(from), to: string(from)}
+	if d == nil || d.loading {
+		return nil, r
+	}
+	if d.wasted = 0; d.names.covers(from) {
+		if len(d.names.records) == maxCachedNames {
+			return nil, r
+		}
+		r, r.records = d.names, slices.Clone(d.names.records)
+	}
+	d.loading = true
+	return d, r
 }
 
 func (c *nameCache) count(bytes int64) {
@@ -180,14 +208,15 @@ func (c *nameCache) count(bytes int64) {
 	c.memory.Add(bytes)
 }
 
-// shrink drops ranges until so many more bytes fit. The caller holds c.mu.
+// shrink drops directories until so many more bytes fit. The caller holds c.mu.
 func (c *nameCache) shrink(bytes int64) {
-	limit := min(c.memory.Limit()/2, maxNameCacheBytes)
-	for dir := range c.ranges {
+	limit := min(c.memory.Limit(), maxNameCacheBytes)
+	for dir, d := range c.dirs {
 		if c.used.Load()+bytes <= limit {
 			return
 		}
-		c.put(dir, nil)
+		delete(c.dirs, dir)
+		c.count(-dirBytes - d.names.bytes)
 	}
 }
 
@@ -200,42 +229,26 @@ func (c *nameCache) trim() {
 
 // noteName remembers a change of a locked directory's key for the cache. A nil value deletes it.
 func (b *batch) noteName(k, v []byte) {
-	if (k[0] == keyEntry || k[0] == keySorted) && b.ix.names.used.Load() > 0 {
+	if (k[0] == keyEntry || k[0] == keySorted) && (len(b.names) > 0 || b.ix.names.used.Load() > 0) {
 		b.names = append(b.names, newNameRecord(k, v))
 	}
 }
 
 // apply makes the changes of a committed batch, all at once.
-func (c *nameCache) apply(changes []nameRecord) {
+func (c *nameCache) apply(changes []*nameRecord) {
 	if len(changes) == 0 {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, change := range changes {
-		if r := c.ranges[dirKey(change.key)]; r.covers(change.key) {
-			before := r.bytes
-			r.apply(change)
-			c.count(r.bytes - before)
+		if d := c.dirs[dirKey(change.key)]; d != nil {
+			before := d.names.bytes
+			d.names.apply(change)
+			c.count(d.names.bytes - before)
+			if d.loading {
+				d.pending = append(d.pending, change)
+			}
 		}
 	}
-}
-
-func (r *nameRange) apply(change nameRecord) {
-	i, found := r.search(change.key)
-	if found {
-		r.remove(i)
-	}
-	if change.value != nil {
-		r.records, r.bytes = slices.Insert(r.records, i, change), r.bytes+change.size()
-	}
-	if len(r.records) > maxCachedNames {
-		r.to = string(r.records[maxCachedNames].key)
-		r.remove(maxCachedNames)
-	}
-}
-
-func (r *nameRange) remove(i int) {
-	r.bytes -= r.records[i].size()
-	r.records = slices.Delete(r.records, i, i+1)
 }

@@ -2,9 +2,11 @@ package fs
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -78,6 +80,24 @@ func TestQueuesDoNotGetSlower(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDiscardsSkipEarlierTombstones(t *testing.T) {
+	inBubble(t, func(t *testing.T, u *Client, _ func() *Client) {
+		var steps int64
+		for range 100 {
+			made(t, u, Root, "job", modeReg, 2*pageSize)
+			no(t, u.f.writeAll(t.Context()))
+			no(t, u.Unlink(Root, "job"))
+			before := u.f.index.steps.Load()
+			no(t, u.f.discardFreed(t.Context()))
+			steps = u.f.index.steps.Load() - before
+		}
+		left, _, err := u.f.runs(keyFreed, dataStart, math.MaxInt64)
+		if steps > 20 || len(left) > 0 || err != nil {
+			t.Errorf("the last discard takes %d steps, and leaves %v (%v)", steps, left, err)
+		}
+	})
 }
 
 func becomeSortedBucket(t *testing.T, u *Client) {
@@ -157,10 +177,13 @@ func TestCachedNamesMatchTheIndex(t *testing.T) {
 			start := key2(keyEntry, dir, cookieOf(name)*uint64(r.IntN(2)))
 			from := [][]byte{start.two(), sortedKey(dir, name[:r.IntN(2)])}[r.IntN(2)]
 			end := key1(from[0], dir+1)
-			f.loadNames(from, end.one())
+			f.index.names.noteWaste(dirKey(from), 0)
+			var load sync.WaitGroup
+			load.Go(func() { f.loadNames(from, end.one()) })
 			for range 40 {
 				changeName(t, u, r, pick)
 			}
+			load.Wait()
 			var got, want []string
 			collect := func(list *[]string) func(k, v []byte) (bool, error) {
 				return func(k, v []byte) (bool, error) { *list = append(*list, string(k)+string(v)); return true, nil }
@@ -174,11 +197,25 @@ func TestCachedNamesMatchTheIndex(t *testing.T) {
 		c := &f.index.names
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		for dir := range c.ranges {
-			c.put(dir, nil)
-		}
+		c.shrink(maxNameCacheBytes + 1)
 		if c.used.Load() != 0 {
 			t.Errorf("the empty cache counts %d bytes", c.used.Load())
+		}
+	})
+}
+
+func TestChangesDuringALoadOfNames(t *testing.T) {
+	inBubble(t, func(t *testing.T, u *Client, _ func() *Client) {
+		f, dir := u.f, made(t, u, Root, "queue", modeDir, 0)
+		from, end := key1(keyEntry, dir), key1(keyEntry, dir+1)
+		made(t, u, dir, "old", modeReg, 0)
+		f.index.names.noteWaste(dirKey(from.one()), 0)
+		f.loadNames(from.one(), end.one())
+		d, r := f.index.names.beginLoad(from.one())
+		no(t, u.Rename(dir, "old", dir, "new", 0))
+		f.index.names.endLoad(dirKey(from.one()), d, r, 0, nil)
+		if list := listed(t, u, dir, 0, 10); len(list) != 1 || list[0].Name != "new" {
+			t.Errorf("the directory has %v", list)
 		}
 	})
 }

@@ -45,6 +45,7 @@ type allocator struct {
 	freed  atomic.Int64  // pages that committed batches have freed and that are not discarded yet
 	kick   chan struct{}
 
+	freedSpan  freedSpan
 	discarding chan struct{} // holds a token while freed pages are discarded
 }
 
