@@ -16,10 +16,12 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/api/failover"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/base/progress"
 )
 
 // Client talks to the control API. Errors of its calls are of atoll's
@@ -153,11 +155,33 @@ func (c *Client) Get(ctx context.Context, path string) (*http.Response, error) {
 		return nil, fmt.Errorf("get %s: %w", path, err)
 	}
 	c.cred.set(req.Header)
-	resp, err := c.http.Do(req)
+	resp, err := c.send(req)
 	if err != nil {
 		return nil, fmt.Errorf("get %s: %v: %w", path, err, atoll.ErrUnreachable)
 	}
 	return resp, nil
+}
+
+// send makes a plain request. The waits for its answer and its body count against the timeout of its meter.
+func (c *Client) send(req *http.Request) (*http.Response, error) {
+	meter := progress.From(req.Context())
+	defer meter.Await()()
+	resp, err := c.http.Do(req)
+	if err == nil && meter != nil && resp.StatusCode != http.StatusSwitchingProtocols {
+		resp.Body = awaitedBody{resp.Body, meter}
+	}
+	return resp, err
+}
+
+type awaitedBody struct {
+	io.ReadCloser
+	meter *progress.Meter
+}
+
+// Read implements io.Reader.
+func (b awaitedBody) Read(p []byte) (int, error) {
+	defer b.meter.Await()()
+	return b.ReadCloser.Read(p)
 }
 
 // Anonymous reports whether the client shows no credential.
@@ -195,6 +219,7 @@ type clientInterceptor struct {
 
 func (i clientInterceptor) header(ctx context.Context, h http.Header) {
 	i.cred.set(h)
+	askForProgress(ctx, h)
 	if Forwarded(ctx) {
 		markForwarded(ctx, h)
 	}
@@ -206,7 +231,8 @@ func (i clientInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 			return nil, err
 		}
 		i.header(ctx, req.Header())
-		resp, err := next(ctx, req)
+		defer progress.From(ctx).Await()()
+		resp, err := next(relayProgress(ctx), req)
 		if err != nil {
 			return nil, received(ctx, err)
 		}
@@ -228,7 +254,7 @@ func received(ctx context.Context, err error) error {
 
 func (i clientInterceptor) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
 	return func(ctx context.Context, spec connect.Spec) connect.StreamingClientConn {
-		conn := next(ctx, spec)
+		conn := next(relayProgress(ctx), spec)
 		i.header(ctx, conn.RequestHeader())
 		return &clientStream{conn, ctx}
 	}
@@ -246,6 +272,7 @@ type clientStream struct {
 
 // Send implements connect.StreamingClientConn.
 func (s *clientStream) Send(msg any) error {
+	defer progress.From(s.ctx).Await()()
 	err := s.StreamingClientConn.Send(msg)
 	if err == nil || errors.Is(err, io.EOF) {
 		return err
@@ -255,7 +282,14 @@ func (s *clientStream) Send(msg any) error {
 
 // Receive implements connect.StreamingClientConn.
 func (s *clientStream) Receive(msg any) error {
+	meter := progress.From(s.ctx)
+	defer meter.Await()()
 	err := s.StreamingClientConn.Receive(msg)
+	for diff, _ := msg.(*atollv1.DiffResponse); err == nil && diff.GetProgress() != ""; {
+		meter.Relay(progress.Parse(diff.Progress))
+		diff.Reset()
+		err = s.StreamingClientConn.Receive(msg)
+	}
 	if err == nil || errors.Is(err, io.EOF) {
 		return err
 	}

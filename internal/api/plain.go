@@ -79,7 +79,7 @@ func Told(kind, text, hint string) error {
 // the body, -1 if it is not known. Errors, also those that the server tells, are of
 // atoll's kinds. The caller closes the answer's body.
 func (c *Client) Do(ctx context.Context, method, address string, h http.Header, body io.Reader, size int64) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, c.base+address, body)
+	req, err := http.NewRequestWithContext(relayProgress(ctx), method, c.base+address, body)
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %v: %w", method, address, err, atoll.ErrInvalid)
 	}
@@ -96,10 +96,13 @@ func (c *Client) Do(ctx context.Context, method, address string, h http.Header, 
 		req.Trailer = b.Trailer()
 	}
 	c.cred.set(req.Header)
+	if body == nil {
+		askForProgress(ctx, req.Header)
+	}
 	if Forwarded(ctx) {
 		markForwarded(ctx, req.Header)
 	}
-	resp, err := c.http.Do(req)
+	resp, err := c.send(req)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()

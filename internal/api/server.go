@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 )
 
 // Backend does what the API asks for. Its methods may be called concurrently,
@@ -135,8 +136,8 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 	private, public := http.NewServeMux(), http.NewServeMux()
 	in := newSessions(o.Backend, o.Backend.Healthy)
 	mux.HandleFunc("POST "+CodePath, func(w http.ResponseWriter, r *http.Request) { in.serveCode(w, r, o.TLS) })
-	private.Handle("/", identify(o, in, true, mux))
-	known := identify(o, in, false, http.NewCrossOriginProtection().Handler(mux))
+	private.Handle("/", identify(o, in, true, reportProgress(mux)))
+	known := identify(o, in, false, http.NewCrossOriginProtection().Handler(reportProgress(mux)))
 	public.Handle("/", known)
 	if o.Console != nil {
 		public.Handle("POST "+loginPath, refusePages(http.HandlerFunc(in.serveLogin), true))
@@ -287,8 +288,8 @@ func ownName(r *http.Request) bool {
 	return name == "" || name == "localhost" || ip != nil
 }
 
-// The longest that calls may take: those that read a whole volume's map, and
-// all others.
+// Calls end after so long without progress. The longer limit is for those that an older primary may take hours
+// to answer, without a report.
 const (
 	longCall  = 24 * time.Hour
 	otherCall = 10 * time.Minute
@@ -297,7 +298,7 @@ const (
 // Unbounded is the time limit of a call that bounds each of its steps instead.
 const Unbounded = 365 * 24 * time.Hour
 
-// limitOf bounds a call.
+// limitOf returns how long a call may make no progress.
 func limitOf(procedure string) time.Duration {
 	switch procedure {
 	case atollv1connect.VersionServiceDiffProcedure, atollv1connect.VersionServiceListVersionsProcedure, atollv1connect.MemberServiceListEventsProcedure:
@@ -388,7 +389,11 @@ func (i serverInterceptor) begin(ctx context.Context, s connect.Spec, h http.Hea
 	if h.Get(headerForwarded) != "" {
 		ctx = Forwarding(ctx)
 	}
-	return context.WithTimeout(ctx, limitOf(s.Procedure))
+	limit := limitOf(s.Procedure)
+	if asked := clientTimeout(h); asked > 0 && s.StreamType == connect.StreamTypeUnary { // A stream also waits for its reader.
+		limit = min(limit, asked)
+	}
+	return progress.WithTimeout(ctx, limit)
 }
 
 func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {

@@ -15,7 +15,9 @@ type (
 )
 
 func (s versionService) Diff(ctx context.Context, r *atollv1.DiffRequest, out *connect.ServerStream[atollv1.DiffResponse]) error {
-	return s.Versions.Diff(ctx, r, out.Send)
+	send, stop := reportInDiff(ctx, out.Conn().RequestHeader(), out.Send)
+	defer stop()
+	return s.Versions.Diff(ctx, r, send)
 }
 
 func (s mountService) Mount(ctx context.Context, r *atollv1.MountRequest) (*atollv1.MountInfo, error) {

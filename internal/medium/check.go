@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/storage/stream"
 )
@@ -21,6 +22,7 @@ func (m *Medium) Check(ctx context.Context) error {
 	if err := m.check(); err != nil {
 		return err
 	}
+	progress.From(ctx).Step("checking segments", "", 0)
 	known := m.mendable() // before the nodes are asked: what is sealed later they may have answered without
 	copies, err := m.opts.Nodes.List(ctx, m.id)
 	var bad []error
@@ -51,6 +53,45 @@ func (m *Medium) Check(ctx context.Context) error {
 	return nil
 }
 
+// EachLive calls fn with the count of each segment that LiveBlocks knows.
+func (m *Medium) EachLive(fn func(o atoll.Ordinal, blocks int)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.table.each(func(o atoll.Ordinal, s *slot) {
+		if st, _, _ := s.get(); st == stateOpen || st == stateLive || st == stateVirtual {
+			fn(o, int(s.live.Load()))
+		}
+	})
+}
+
+// KeepReadable keeps the blocks that are live in some segments readable after they die, until release is called.
+// Only a compaction that has already chosen its segments can still drop them.
+func (m *Medium) KeepReadable(list []atoll.Ordinal) (release func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var held []*slot
+	hold := func(o atoll.Ordinal) bool {
+		s := m.table.at(o)
+		if s != nil {
+			s.hold.Add(1)
+			held = append(held, s)
+		}
+		return s != nil
+	}
+	for _, o := range list {
+		if hold(o) {
+			for _, to := range m.table.targets(o) {
+				hold(to.ordinal)
+			}
+		}
+	}
+	return func() {
+		for _, s := range held {
+			s.hold.Add(-1)
+		}
+	}
+}
+
 // excuseFailedDisks clears the marks of damage that failed disks have set, and returns an error for each such disk.
 func (m *Medium) excuseFailedDisks(ctx context.Context, copies []stream.Copy) (errs []error) {
 	failed := map[atoll.NodeID]bool{}
@@ -75,7 +116,9 @@ func (m *Medium) Mend(ctx context.Context) (stream.Mended, []error) {
 	var sum stream.Mended
 	var bad []error
 	silent := map[atoll.NodeID][]*stream.NotMended{}
-	for _, s := range m.mendable() {
+	list, meter := m.mendable(), progress.From(ctx)
+	meter.Step("verifying replicas", progress.Segments, int64(len(list)))
+	for _, s := range list {
 		if err := m.check(); err != nil {
 			return sum, append(bad, err)
 		}
@@ -91,6 +134,7 @@ func (m *Medium) Mend(ctx context.Context) (stream.Mended, []error) {
 				got, errs = m.mend(ctx, s)
 			}
 		}
+		meter.Add(progress.Segments, 1)
 		if st, _, _ := m.table.at(s.Seg.Ordinal).get(); st == stateDropped || st == stateGone || st == stateVirtual {
 			sum.Add(stream.Mended{Damaged: got.Repaired, Repaired: got.Repaired})
 			continue // reclaimed meanwhile, so its replicas may be missing
@@ -102,6 +146,9 @@ func (m *Medium) Mend(ctx context.Context) (stream.Mended, []error) {
 				continue
 			} else if one != nil && one.Gone {
 				m.doubt(s, one.Node)
+			}
+			if errors.Is(err, atoll.ErrCorrupt) {
+				meter.Found(err.Error())
 			}
 			bad = append(bad, err)
 		}
@@ -240,6 +287,7 @@ func (m *Medium) checkVersions(ctx context.Context) (bad []error) {
 	}
 	for i := range s.Versions {
 		_, err := m.ReadRoot(ctx, s.Versions[i].Number)
+		progress.From(ctx).Add(progress.Records, 1)
 		if now := m.SharedState(); err != nil && now.Find(s.Versions[i].Number) != nil {
 			bad = append(bad, err)
 		}
@@ -319,6 +367,7 @@ func (m *Medium) checkMoved() (bad []error) {
 // checkRemaps compares the stored remaps with the table.
 func (m *Medium) checkRemaps(ctx context.Context) (bad []error) {
 	err := m.readAllRemaps(ctx, func(o atoll.Ordinal, r *remap, damage error) {
+		progress.From(ctx).Add(progress.Records, 1)
 		if damage != nil {
 			bad = append(bad, damage)
 		} else {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/crypt"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/storage/segment"
 	"github.com/atollstore/atoll/internal/storage/stream"
@@ -343,6 +344,7 @@ func (f *finder) headers(ctx context.Context, c stream.Copy) (refs []ownRef, err
 		}
 		p := buf.Bytes()
 		n := len(p)
+		progress.From(ctx).Add(progress.Records, int64(n/atoll.BlockSize))
 		for ; len(p) > 0 && at < c.Length; p = p[atoll.BlockSize:] {
 			h, err := segment.ParseHeader(p)
 			if err != nil {
@@ -527,6 +529,7 @@ func (f *finder) read(ctx context.Context, r Ref) ([]byte, error) {
 		if nerr == nil {
 			p := make([]byte, int(r.Blocks)*atoll.BlockSize)
 			if nerr = node.Read(ctx, c.Seg, r.Block, p); nerr == nil {
+				progress.From(ctx).Add(progress.Records, 1)
 				return p, nil
 			}
 		}

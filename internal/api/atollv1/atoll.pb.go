@@ -9422,6 +9422,7 @@ type DiffResponse struct {
 	Extents       []*Extent              `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"`
 	SizeBytes     int64                  `protobuf:"varint,2,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // of the end point, in the first message
 	Keys          []*KeyChange           `protobuf:"bytes,3,rep,name=keys,proto3" json:"keys,omitempty"`
+	Progress      string                 `protobuf:"bytes,4,opt,name=progress,proto3" json:"progress,omitempty"` // alone in its message, and only if the request has the header Atoll-Progress
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9475,6 +9476,13 @@ func (x *DiffResponse) GetKeys() []*KeyChange {
 		return x.Keys
 	}
 	return nil
+}
+
+func (x *DiffResponse) GetProgress() string {
+	if x != nil {
+		return x.Progress
+	}
+	return ""
 }
 
 type KeyChange struct {
@@ -20160,12 +20168,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x12\n" +
 	"\x04keys\x18\x05 \x01(\bR\x04keys\x12\x19\n" +
-	"\bany_kind\x18( \x01(\bR\aanyKind\"\x82\x01\n" +
+	"\bany_kind\x18( \x01(\bR\aanyKind\"\x9e\x01\n" +
 	"\fDiffResponse\x12*\n" +
 	"\aextents\x18\x01 \x03(\v2\x10.atoll.v1.ExtentR\aextents\x12\x1d\n" +
 	"\n" +
 	"size_bytes\x18\x02 \x01(\x03R\tsizeBytes\x12'\n" +
-	"\x04keys\x18\x03 \x03(\v2\x13.atoll.v1.KeyChangeR\x04keys\"?\n" +
+	"\x04keys\x18\x03 \x03(\v2\x13.atoll.v1.KeyChangeR\x04keys\x12\x1a\n" +
+	"\bprogress\x18\x04 \x01(\tR\bprogress\"?\n" +
 	"\tKeyChange\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x10\n" +
 	"\x03was\x18\x02 \x01(\tR\x03was\x12\x0e\n" +

@@ -2,6 +2,7 @@ package files
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 )
 
 // Do sends a request to a server: address is escaped and begins with a slash, size is
@@ -115,18 +117,33 @@ func lines[T any](ctx context.Context, t *Tree, p, query string) iter.Seq2[*T, e
 		}
 		defer func() { _ = resp.Body.Close() }() // read to its end, or not wanted
 		for dec := json.NewDecoder(resp.Body); ; {
-			var line struct {
-				V    *T   `json:"v"`
-				Done bool `json:"done"`
-			}
-			if err := dec.Decode(&line); err != nil {
-				yield(nil, cut(t.name, p, err))
+			l, err := nextLine[T](dec, progress.From(ctx))
+			if err != nil {
+				yield(nil, cmp.Or(ctx.Err(), cut(t.name, p, err)))
 				return
 			}
-			if line.Done || !yield(line.V, nil) {
+			if l.Done || !yield(l.V, nil) {
 				return
 			}
 		}
+	}
+}
+
+type line[T any] struct {
+	V        *T     `json:"v"`
+	Done     bool   `json:"done"`
+	Progress string `json:"progress"`
+}
+
+// nextLine returns the next line that is not a report of progress.
+func nextLine[T any](dec *json.Decoder, meter *progress.Meter) (line[T], error) {
+	defer meter.Await()()
+	for {
+		var l line[T]
+		if err := dec.Decode(&l); err != nil || l.Progress == "" {
+			return l, err
+		}
+		meter.Relay(progress.Parse(l.Progress))
 	}
 }
 

@@ -40,7 +40,7 @@ devices have ranges of 4 KiB blocks, which now hold "data" or read as "zero".`,
 			if to != versionCur {
 				later.Version = to
 			}
-			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {
 				k, err := lookUpKind(ctx, c, from.Name)
 				switch {
 				case err != nil:

@@ -6,17 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/client/cli/client"
 )
-
-// checkTimeout applies to a check unless --timeout is given. The server bounds each of its reads.
-const checkTimeout = api.Unbounded
 
 func (a *App) volumeCheck() *cobra.Command {
 	var full bool
@@ -36,11 +35,8 @@ was found, but some nodes did not respond.`,
   atoll volume check disk1 --read`,
 		Args: exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if !cmd.Flags().Changed("timeout") {
-				a.Timeout = checkTimeout
-			}
-			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.Volumes.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: volumeName(args[0]), ReadAll: full})
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				r, err := a.checkMedium(ctx, c, args[0], &atollv1.CheckVolumeRequest{Name: volumeName(args[0]), ReadAll: full})
 				if err != nil {
 					return a.DidYouMean(ctx, c, args[0], err)
 				}
@@ -50,6 +46,19 @@ was found, but some nodes did not respond.`,
 	}
 	cmd.Flags().BoolVar(&full, "read", false, "read and verify every replica, and repair damage")
 	return cmd
+}
+
+// checkMedium checks one medium. If that does not finish, it prints the first damage found so far on standard error.
+func (a *App) checkMedium(ctx context.Context, c *api.Client, name string, req *atollv1.CheckVolumeRequest) (r *atollv1.CheckVolumeResponse, err error) {
+	err = a.Long(ctx, name, func(ctx context.Context) error {
+		if r, err = c.Volumes.CheckVolume(ctx, req); err != nil && a.Output == "table" {
+			for _, problem := range progress.From(ctx).Report().Problems {
+				fmt.Fprintf(a.Err, "%-10s  %s: %s\n", "damaged", name, client.Printable(problem))
+			}
+		}
+		return err
+	})
+	return r, err
 }
 
 // printCheck tells what a check found, and returns an error unless all is well.
@@ -117,9 +126,6 @@ progress, and the setting scrub-rate limits their speed.`,
 			for i := range args {
 				args[i] = volumeName(args[i])
 			}
-			if !cmd.Flags().Changed("timeout") {
-				a.Timeout = checkTimeout
-			}
 			s := &checkSum{a: a, read: true}
 			return s.end(a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return s.online(ctx, c, args) }))
 		},
@@ -165,11 +171,8 @@ was found, but the check is incomplete.`,
 			s := &checkSum{a: a, read: read}
 			var err error
 			if data != "" {
-				err = offline(cmd.Context(), data, disks, args, read, s.add)
+				err = s.offline(cmd.Context(), offline, data, disks, args)
 			} else {
-				if !cmd.Flags().Changed("timeout") {
-					a.Timeout = checkTimeout
-				}
 				err = a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return s.online(ctx, c, args) })
 			}
 			return s.end(err)
@@ -216,9 +219,9 @@ func (s *checkSum) online(ctx context.Context, c *api.Client, names []string) er
 		}
 	}
 	for _, name := range names {
-		r, err := s.check(ctx, c, what[name])
+		r, err := s.check(ctx, c, name, what[name])
 		if ctx.Err() != nil {
-			return ctx.Err()
+			return s.interrupted(ctx, len(names), err)
 		}
 		s.add(name, r, s.a.DidYouMean(ctx, c, name, err))
 	}
@@ -233,10 +236,10 @@ func (s *checkSum) allExisting(ctx context.Context, c *api.Client, what map[stri
 		return nil, err
 	}
 	for _, name := range names {
-		r, err := s.check(ctx, c, what[name])
+		r, err := s.check(ctx, c, name, what[name])
 		switch {
 		case ctx.Err() != nil:
-			return nil, ctx.Err()
+			return nil, s.interrupted(ctx, len(names), err)
 		case errors.Is(err, atoll.ErrNotExist):
 			again = append(again, name)
 		default:
@@ -251,11 +254,36 @@ func (s *checkSum) allExisting(ctx context.Context, c *api.Client, what map[stri
 	return slices.DeleteFunc(again, func(name string) bool { return what[name] == nil }), err
 }
 
-func (s *checkSum) check(ctx context.Context, c *api.Client, req *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.a.Timeout)
-	defer cancel()
+func (s *checkSum) check(ctx context.Context, c *api.Client, name string, req *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error) {
 	req.ReadAll = s.read
-	return c.Volumes.CheckVolume(ctx, req)
+	return s.a.checkMedium(ctx, c, name, req)
+}
+
+// interrupted says how many media were checked, and returns the error that tells how far the last check had got.
+func (s *checkSum) interrupted(ctx context.Context, total int, err error) error {
+	if s.a.Output == "table" && total > 1 {
+		s.a.Hint("checked %d of %d media", len(s.all), max(total, len(s.all)))
+	}
+	if errors.Is(err, ctx.Err()) {
+		return err
+	}
+	return ctx.Err()
+}
+
+// offline runs a check in this process and shows its progress.
+func (s *checkSum) offline(ctx context.Context, check OfflineCheck, data string, disks, names []string) error {
+	ctx = progress.WithMeter(ctx)
+	line := s.a.StatusLine("")
+	stop := progress.From(ctx).Watch(time.Second, line.Show)
+	defer line.Hide()
+	defer func() { stop() }()
+	return check(ctx, data, disks, names, s.read, func(name string, r *atollv1.CheckVolumeResponse, err error) {
+		stop()
+		line.Hide()
+		s.add(name, r, err)
+		progress.From(ctx).Relay(progress.Report{})
+		stop = progress.From(ctx).Watch(time.Second, line.Show)
+	})
 }
 
 // everything lists what there is to check, in order, and adds how to ask for it.

@@ -31,7 +31,7 @@ with their types. JSON output encodes keys in base64.`,
 			if name = volumeName(name); to != "" {
 				name += "@" + to
 			}
-			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {
 				return a.printKeyChanges(ctx, c, &atollv1.DiffRequest{Name: name, From: from, Keys: true})
 			})
 		},
@@ -46,14 +46,12 @@ func (a *App) printKeyChanges(ctx context.Context, c *api.Client, req *atollv1.D
 		return err
 	}
 	defer stream.Close()
-	all := []*atollv1.KeyChange{}
+	list := a.JSONList()
 	for stream.Receive() {
 		for _, k := range stream.Msg().Keys {
 			switch a.Output {
-			case "json":
-				all = append(all, k)
-			case "jsonl":
-				err = a.Plain(k)
+			case "json", "jsonl":
+				err = list.Add(k)
 			default:
 				_, err = fmt.Fprintln(a.Out, keyChangeLine(k))
 			}
@@ -62,10 +60,10 @@ func (a *App) printKeyChanges(ctx context.Context, c *api.Client, req *atollv1.D
 			}
 		}
 	}
-	if err := stream.Err(); err != nil || a.Output != "json" {
+	if err := stream.Err(); err != nil {
 		return err
 	}
-	return a.Plain(all)
+	return list.End()
 }
 
 // keyChangeLine has the key in quotes unless it is plain text.

@@ -35,7 +35,7 @@ zeros in the later state.`,
 			if s.Version != "" && from == "" {
 				a.Hint("this is all data of %s; \"atoll changes %[1]s\" lists what changed since", s)
 			}
-			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {
 				err := a.printDiff(ctx, c, &atollv1.DiffRequest{Name: s.String(), From: from})
 				return a.DidYouMean(ctx, c, s.String(), err)
 			})
@@ -140,7 +140,7 @@ state, counts the data that changed since the previous version.`,
 		Example: "  atoll volume du\n  atoll volume du disk1",
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {
 				var all []Usage
 				specs, err := specsOrAll(ctx, c, k, args)
 				if err != nil {

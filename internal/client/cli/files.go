@@ -320,9 +320,11 @@ func (a *App) showFileUsage(cmd *cobra.Command, specs []fileSpec) error {
 	}
 	var all []line
 	err := a.eachFile(cmd, specs, func(ctx context.Context, t *files.Tree, s fileSpec) error {
-		u, err := t.Usage(ctx, s.path)
-		all = append(all, line{s.String(), u})
-		return err
+		return a.Long(ctx, s.String(), func(ctx context.Context) error {
+			u, err := t.Usage(ctx, s.path)
+			all = append(all, line{s.String(), u})
+			return err
+		})
 	})
 	if err != nil {
 		return err
@@ -455,17 +457,15 @@ func (a *App) fileDiff() *cobra.Command {
 }
 
 func (a *App) printChanges(ctx context.Context, t *files.Tree, p, version string) error {
-	list, marks := []files.Change{}, map[string]string{files.Added: "+", files.Removed: "-", files.Modified: "M", files.Attributes: "A"}
+	list, marks := a.JSONList(), map[string]string{files.Added: "+", files.Removed: "-", files.Modified: "M", files.Attributes: "A"}
 	for c, err := range t.Diff(ctx, p, version) {
 		if err != nil {
 			return err
 		}
 		c.Path = path.Join(p, c.Path)
 		switch a.Output {
-		case "json":
-			list = append(list, c)
-		case "jsonl":
-			if err := a.Plain(c); err != nil {
+		case "json", "jsonl":
+			if err := list.Add(c); err != nil {
 				return err
 			}
 		default:
@@ -475,8 +475,5 @@ func (a *App) printChanges(ctx context.Context, t *files.Tree, p, version string
 			fmt.Fprintf(a.Out, "%s %s\n", marks[c.What], client.Printable(c.Path))
 		}
 	}
-	if a.Output == "json" {
-		return a.Plain(list)
-	}
-	return nil
+	return list.End()
 }

@@ -33,7 +33,7 @@ comes back.`,
 			}
 			affected := 0
 			if lost || dryRun {
-				affected, err = a.showLosses(cmd.Context(), id)
+				affected, err = a.showLosses(cmd, id)
 				if err != nil || dryRun {
 					return err
 				}
@@ -44,10 +44,11 @@ comes back.`,
 					return err
 				}
 			}
-			if !lost && !cmd.Flags().Changed("timeout") { // The server first searches all media for losses.
-				a.Timeout = checkTimeout
+			call := a.Call
+			if !lost { // The server first searches all media for losses.
+				call = a.LongCall
 			}
-			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+			return call(cmd, func(ctx context.Context, c *api.Client) error {
 				if _, err := c.Cluster.SetNode(ctx, &atollv1.SetNodeRequest{Id: id, State: "removed", Lost: lost}); err != nil {
 					return err
 				}
@@ -82,8 +83,8 @@ func (a *App) nodeName(cmd *cobra.Command, id uint32) string {
 }
 
 // showLosses prints the media that lose data with a node, and returns their number.
-func (a *App) showLosses(ctx context.Context, id uint32) (affected int, err error) {
-	err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
+func (a *App) showLosses(cmd *cobra.Command, id uint32) (affected int, err error) {
+	err = a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Cluster.ListLosses(ctx, &atollv1.ListLossesRequest{Node: id})
 		if err != nil {
 			return err

@@ -40,9 +40,6 @@ func (a *App) addUnclaimedFlags(cmd *cobra.Command) {
 		case checks || adopts && discards:
 			return client.Usagef("--adopt and --discard cannot be combined with names, a check or each other")
 		}
-		if !cmd.Flags().Changed("timeout") {
-			a.Timeout = api.Unbounded
-		}
 		if adopts {
 			return a.adoptSegments(cmd, u)
 		}
@@ -58,7 +55,7 @@ func (a *App) adoptSegments(cmd *cobra.Command, u unclaimedFlags) (err error) {
 			return client.Usagef("--size: %v", err)
 		}
 	}
-	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+	return a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {
 		return showReply(ctx, a, c.Cluster.AdoptSegments, req, func(v *atollv1.Volume) {
 			fmt.Fprintf(a.Out, "adopted %s\n", v.Name)
 			a.Hint(`"atoll verify" shows whether it is whole`)
@@ -76,7 +73,7 @@ func (a *App) discardSegments(cmd *cobra.Command, u unclaimedFlags) error {
 			return err
 		}
 	}
-	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+	return a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {
 		req := &atollv1.DiscardSegmentsRequest{Id: u.discard}
 		return showReply(ctx, a, c.Cluster.DiscardSegments, req, func(r *atollv1.DiscardSegmentsResponse) {
 			fmt.Fprintf(a.Out, "deleted %s of unclaimed segments\n", a.Size(r.Bytes))

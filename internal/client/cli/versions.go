@@ -139,10 +139,11 @@ which is the space that deleting it would free.`,
 			if s.Version != "" {
 				return client.Usagef("%q names a version; want a volume, to list all its versions", args[0])
 			}
-			if unique && !cmd.Flags().Changed("timeout") { // The server reads the maps of all versions.
-				a.Timeout = checkTimeout
+			call := a.Call
+			if unique { // The server reads the maps of all versions.
+				call = a.LongCall
 			}
-			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+			return call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: s.Name, Exact: unique, All: all})
 				if err != nil {
 					return a.DidYouMean(ctx, c, s.Name, err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/files"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -44,6 +45,7 @@ func (q *request) diff() error {
 	if err != nil {
 		return q.about(q.path, err)
 	}
+	progress.From(q.ctx).Step("comparing", progress.Files, 0)
 	out := q.lines()
 	d := differ{now: q, old: &old, alike: alike, send: out.send}
 	return out.end(q.about(q.path, d.pair("", was, is)))
@@ -87,7 +89,7 @@ func (d *differ) what(a, b *fs.Attr) (string, error) {
 		return files.Modified, nil
 	}
 	if a.Ctime != b.Ctime && typeOf(a.Mode) == files.TypeFile {
-		if same, err := d.sameBytes(a.Ino, b.Ino, a.Size); err != nil || !same {
+		if same, err := d.alike.SameData(d.now.ctx, a.Ino, b.Ino, a.Size); err != nil || !same {
 			return files.Modified, err
 		}
 	}
@@ -100,30 +102,6 @@ func (d *differ) what(a, b *fs.Attr) (string, error) {
 		}
 	}
 	return "", nil
-}
-
-// sameBytes compares both states of a file, but not where both have a hole.
-func (d *differ) sameBytes(oldIno, ino uint64, size int64) (bool, error) {
-	n := min(size, readAhead)
-	was, is := make([]byte, n), make([]byte, n)
-	for off := int64(0); ; off += n {
-		next := size
-		for q, ino := range map[*request]uint64{d.old: oldIno, d.now: ino} {
-			if at, err := q.c.Seek(ino, off, false); err == nil {
-				next = min(next, at)
-			} else if err != fs.ErrNoData {
-				return false, err
-			}
-		}
-		if off = next; off == size {
-			return true, nil
-		}
-		i, err := d.old.c.Peek(d.now.ctx, oldIno, was, off)
-		k, err2 := d.now.c.Peek(d.now.ctx, ino, is, off)
-		if err = cmp.Or(err, err2, d.now.ctx.Err()); err != nil || !bytes.Equal(was[:i], is[:k]) {
-			return false, err
-		}
-	}
 }
 
 // sameXattrs compares extended attributes, ACLs among them.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/files"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -178,6 +179,7 @@ func (q *request) children(dir uint64, fn func(child) error) error {
 		for _, ch := range list {
 			q.c.Forget(ch.attr.Ino, 1)
 		}
+		progress.From(q.ctx).Add(progress.Files, int64(len(list)))
 		if len(list) < batch {
 			return nil
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 )
 
 // Check reads the whole database as it is now and compares what is there twice:
@@ -29,6 +30,7 @@ func (db *DB) Check(ctx context.Context) error {
 	tx.Leave()
 	defer db.readers.Done()
 	defer c.snap.Close()
+	progress.From(ctx).Step("checking keys", progress.Records, 0)
 	return errors.Join(c.rows(ctx), c.expiries(ctx), c.fieldsDue(ctx), db.Err())
 }
 
@@ -36,6 +38,7 @@ type checker struct {
 	db       *DB
 	snap     *pebble.Snapshot
 	counters counters
+	records  int // records counts what was read.
 }
 
 // each calls fn for all records from lo to hi.
@@ -47,6 +50,9 @@ func (c *checker) each(ctx context.Context, lo, hi []byte, fn func(key, val []by
 	for ok := it.First(); ok; ok = it.Next() {
 		if err := cmp.Or(context.Cause(ctx), c.db.Err()); err != nil { // Close waits for it
 			return errors.Join(err, it.Close())
+		}
+		if c.records++; c.records%256 == 0 {
+			progress.From(ctx).Add(progress.Records, 256)
 		}
 		if err := fn(it.Key(), it.Value()); err != nil {
 			return errors.Join(err, it.Close())

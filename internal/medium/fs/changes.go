@@ -143,6 +143,8 @@ func (in *inode) single(b *batch) {
 type Comparison struct {
 	a, b *FS
 	eras [2]uint64 // in which each may have changed still; 0: nothing is known
+
+	buffers [2][]byte // SameData reads into these.
 }
 
 // Compare prepares a Comparison of two states of one file system.

@@ -10,6 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/base/progress"
 )
 
 // Check reads the whole index, as it is at one moment, and compares it with itself:
@@ -18,19 +20,27 @@ import (
 // file: it discards them and counts them in Leaked. Others go on meanwhile. It needs 16 bytes of
 // memory for each inode and each extent, and about 150 for a directory.
 func (f *FS) Check(ctx context.Context) error {
+	inodes, meter := max(f.index.totals.inodes.Load(), 0), progress.From(ctx)
+	claim, err := f.vol.ClaimForCheck(ctx, inodes*checkInodeBytes)
+	if err != nil {
+		return err
+	}
+	defer claim.Release()
 	if err := f.enter(); err != nil {
 		return err
 	}
 	defer f.exit()
+	meter.Step("checking the index", "", 0)
 	if err := f.index.Check(); err != nil {
 		return err
 	}
 	snap := f.index.NewSnapshot()
 	defer snap.Close()
 	c := &checker{
-		f: f, ctx: ctx, snap: snap,
+		f: f, ctx: ctx, snap: snap, memory: claim, inodes: make([]checked, 0, min(inodes, maxPresized)),
 		orphans: map[uint64]bool{}, large: map[uint64]*paged{}, places: map[place]int64{}, sums: map[uint64]Usage{},
 	}
+	meter.Step("checking files", progress.Records, 0)
 	for _, step := range []func() error{c.readOrphans, c.readInodes, c.readEntries, c.readSorted, c.readExtents, c.readAttrs, c.readNames, c.compare, c.readTotals, c.readRoom} {
 		if err := step(); err != nil {
 			return fmt.Errorf("check file system: %w", err)
@@ -52,6 +62,13 @@ func (f *FS) Check(ctx context.Context) error {
 	}
 	return nil
 }
+
+const (
+	// checkInodeBytes is what Check claims for each inode before it begins. It claims the rest as it goes.
+	checkInodeBytes = 32
+	// maxPresized bounds what Check allocates on the word of a count that may be wrong.
+	maxPresized = 1 << 24
+)
 
 // Leaked returns how many bytes Check has found that belonged to no file and took space, since
 // the file system was opened.
@@ -82,6 +99,7 @@ type checker struct {
 	f            *FS
 	ctx          context.Context
 	snap         *pebble.Snapshot
+	memory       *budget.Claim
 	next         uint64
 	inodes       []checked // by number
 	dirs         []checkedDir
@@ -120,6 +138,7 @@ const most = 10
 func (c *checker) wrong(format string, args ...any) {
 	if len(c.bad) < most {
 		c.bad = append(c.bad, fmt.Sprintf(format, args...))
+		progress.From(c.ctx).Found(c.bad[len(c.bad)-1])
 	}
 }
 
@@ -139,11 +158,22 @@ func (c *checker) each(kind byte, fn func(k, v []byte) error) error {
 		if err := fn(it.Key(), v); err != nil {
 			return err
 		}
-		if n++; n%4096 == 0 && c.ctx.Err() != nil {
-			return c.ctx.Err()
+		if n++; n%256 == 0 {
+			if err := c.advance(256); err != nil {
+				return err
+			}
 		}
 	}
-	return c.f.index.confirm(it.Error())
+	return cmp.Or(c.f.index.confirm(it.Error()), c.advance(n%256))
+}
+
+// advance reports records that were read, and counts the checker's memory.
+func (c *checker) advance(records int) error {
+	progress.From(c.ctx).Add(progress.Records, int64(records))
+	const mapEntryBytes = 96
+	entries := len(c.orphans) + len(c.large) + len(c.places) + len(c.sums)
+	c.memory.Set(max(c.memory.Held(), int64(16*cap(c.inodes)+32*cap(c.dirs)+16*cap(c.starts)+mapEntryBytes*entries)))
+	return c.ctx.Err()
 }
 
 func (c *checker) readOrphans() error {

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/base/retry"
 )
 
@@ -294,6 +295,7 @@ func (f *FS) discardLeaked(ctx context.Context) (leaked int64, err error) {
 			return leaked, err
 		}
 		for _, r := range list {
+			progress.From(ctx).Add(progress.Records, 1)
 			n, err := f.mapped(ctx, r)
 			if err == nil && n > 0 { // The usual cause is that a file has been given the pages since.
 				n, err = f.discardIfFree(ctx, r.at)

@@ -11,6 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
+
+	"github.com/atollstore/atoll/internal/base/progress"
 )
 
 // Two states of a store have most of their tables in common, and tables never change. So a key
@@ -38,7 +40,10 @@ func Diff(ctx context.Context, from, to *pebble.DB, letter byte, fn func(key, wa
 	}
 	a.all.First()
 	b.all.First()
-	for ctx.Err() == nil {
+	for n := 1; ctx.Err() == nil; n++ {
+		if n%256 == 0 {
+			progress.From(ctx).Add(progress.Records, 256)
+		}
 		if shared != nil && !skip(&a, &b) {
 			break
 		}

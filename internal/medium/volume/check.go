@@ -5,19 +5,36 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/medium"
 )
 
 // counted is a Store that can tell its live counts.
 type counted interface {
-	// LiveBlocks returns the count of a segment, false if there is no such
-	// segment.
-	LiveBlocks(o atoll.Ordinal) (int, bool)
+	// EachLive calls fn with the count of each segment.
+	EachLive(fn func(o atoll.Ordinal, blocks int))
 	// LiveBytes returns the sum of all counts.
 	LiveBytes() int64
+}
+
+// keeper is a Store that can keep dead blocks readable, as medium.Medium does.
+type keeper interface {
+	KeepReadable([]atoll.Ordinal) (release func())
+}
+
+// checkBytes is the least memory that a check takes: the leaves that it reads ahead, or its buffer.
+const checkBytes = 4 << 20
+
+// ClaimForCheck waits until the checks that run leave some bytes of their share of memory.
+func (v *Volume) ClaimForCheck(ctx context.Context, bytes int64) (*budget.Claim, error) {
+	claim := v.opts.Memory.Share(budget.Checks).Claim()
+	return &claim, progress.From(ctx).Queue("waiting for other checks", func() error { return claim.WaitUnbounded(ctx, bytes) })
 }
 
 // Verify is Check, and then reads all data from the log, of versions too,
@@ -26,9 +43,15 @@ func (v *Volume) Verify(ctx context.Context) error {
 	if err := v.Check(ctx); err != nil {
 		return err
 	}
+	claim, err := v.ClaimForCheck(ctx, checkBytes)
+	if err != nil {
+		return err
+	}
+	defer claim.Release()
 	buf := host.Alloc(fan * atoll.BlockSize)
 	defer buf.Release()
-	st := v.store.State()
+	st, meter := v.store.State(), progress.From(ctx)
+	meter.Step("reading versions", progress.Bytes, 0)
 	for i := range st.Versions {
 		if err := v.verifyVersion(ctx, st.Versions[i].Number, buf.Bytes()); err != nil {
 			return fmt.Errorf("verify version %d of volume %v: %w", st.Versions[i].Number, v.id, err)
@@ -38,6 +61,7 @@ func (v *Volume) Verify(ctx context.Context) error {
 	m.mu.Lock()
 	nodes := len(m.t.top)
 	m.mu.Unlock()
+	meter.Step("reading data", progress.Bytes, v.Stats().MappedBlocks*atoll.BlockSize)
 	for ni := range nodes {
 		if err := v.verifyNode(ctx, ni, buf.Bytes()); err != nil {
 			return fmt.Errorf("verify volume %v: %w", v.id, err)
@@ -104,6 +128,7 @@ func (v *Volume) verifyLeaf(ctx context.Context, p pageNo, buf []byte) error {
 			if err := v.readRun(ctx, p+pageNo(i), buf[:(j-i)*atoll.BlockSize], locs[i:j]); err != nil {
 				return err
 			}
+			progress.From(ctx).Add(progress.Bytes, int64(j-i)*atoll.BlockSize)
 		}
 		i = j
 	}
@@ -156,6 +181,7 @@ func (v *Volume) verifyBeyond(ctx context.Context, p *medium.Version, buf []byte
 			if err := v.readLog(ctx, pageNo(li)<<leafBits+pageNo(i), buf[:(j-i)*atoll.BlockSize], now[i:j]); err != nil {
 				return err
 			}
+			progress.From(ctx).Add(progress.Bytes, int64(j-i)*atoll.BlockSize)
 			i = j
 		}
 		return nil
@@ -163,12 +189,21 @@ func (v *Volume) verifyBeyond(ctx context.Context, p *medium.Version, buf []byte
 	return w.run(ctx)
 }
 
-// Check reads the maps of the volume and of all its versions, holding up checkpoints
-// and backups, and compares them with one another and with the medium's counts.
-// What it finds wrong is ErrCorrupt.
+// Check reads the maps of the volume and of all its versions as of one checkpoint, and compares them with one another
+// and with the medium's counts. What it finds wrong is ErrCorrupt. Later checkpoints and backups go on meanwhile,
+// unless it has to confirm an error that they may have caused.
 func (v *Volume) Check(ctx context.Context) error {
+	err := v.checkOnce(ctx, false)
+	if errors.Is(err, errOvertaken) || errors.Is(err, errUncertain) {
+		return v.checkExclusively(ctx)
+	}
+	return err
+}
+
+// checkExclusively is a Check that holds up checkpoints and backups.
+func (v *Volume) checkExclusively(ctx context.Context) error {
 	for attempt := 1; ; attempt++ {
-		err := v.checkOnce(ctx)
+		err := v.checkOnce(ctx, true)
 		if attempt == checkAttempts || !errors.Is(err, errUncertain) {
 			return err
 		}
@@ -178,26 +213,77 @@ func (v *Volume) Check(ctx context.Context) error {
 // checkAttempts is how often a check begins while failed writes interrupt it.
 const checkAttempts = 3
 
-func (v *Volume) checkOnce(ctx context.Context) error {
+// errOvertaken ends a check that may have read blocks which were freed meanwhile.
+var errOvertaken = errors.New("the volume has changed during the check")
+
+func (v *Volume) checkOnce(ctx context.Context, exclusive bool) error {
 	if err := v.check("check", 0, 0, false); err != nil {
 		return err
 	}
+	claim, err := v.ClaimForCheck(ctx, checkBytes)
+	if err != nil {
+		return err
+	}
+	defer claim.Release()
+	progress.From(ctx).Step("checking maps", progress.MapPages, 0)
+	c := newChecker(v, claim)
+	defer c.unlock()
+	if err := c.begin(ctx); err != nil {
+		return err
+	}
+	shared := !exclusive && !v.opts.ReadOnly
+	if shared {
+		defer c.pin(ctx)()
+		c.unlock()
+	}
+	if err = c.run(ctx); err == nil {
+		err = c.compare()
+	}
+	switch {
+	case err == nil:
+		return nil
+	case shared && moved(err) && c.overtaken():
+		return errOvertaken
+	}
+	return fmt.Errorf("check volume %v: %w", v.id, err)
+}
+
+// checker gathers what the maps of a volume reference.
+type checker struct {
+	v      *Volume
+	memory *budget.Claim
+	found  ledger // found counts the referenced blocks.
+	used   map[atoll.Ordinal]*bitmap
+	mapped map[uint64]int64 // pages by version; 0 is the present state
+
+	// These fields are the state of the volume at the checkpoint.
+	state     medium.State
+	root      *rooted
+	size      int64
+	counts    *ledger // counts is nil if the store has none.
+	liveBytes int64
+
+	holdsEvents  bool   // The checker holds up checkpoints and backups.
+	holdsWrites  bool   // The checker has the range lock of all pages.
+	releasePages func() // releasePages, unless nil, lets the medium free the pages of root.
+}
+
+// begin writes a checkpoint and notes its state. Until unlock, no other can change that.
+func (c *checker) begin(ctx context.Context) error {
+	v := c.v
 	if !v.opts.ReadOnly {
 		if err := v.lockEvent(ctx, "check"); err != nil {
 			return err
 		}
-		defer v.unlockEvent()
+		c.holdsEvents = true
 		if err := v.Settled(ctx); err != nil {
 			return err
 		}
 	}
-	all := pageRange{0, maxPages}
-	if err := v.locks.lock(ctx, all); err != nil {
+	if err := v.locks.lock(ctx, pageRange{0, maxPages}); err != nil {
 		return err
 	}
-	c := newChecker(v)
 	c.holdsWrites = true
-	defer c.releaseWrites()
 	if !v.opts.ReadOnly {
 		if err := v.wb.flush(ctx); err != nil {
 			return err
@@ -205,25 +291,76 @@ func (v *Volume) checkOnce(ctx context.Context) error {
 		if err := v.checkpointLocked(ctx, nil); err != nil {
 			return err
 		}
-		c.releaseWrites() // The checker reads that checkpoint, and only the next one changes the medium's counts.
+		c.releaseWrites()
+		c.root = v.durable.Load()
+		if s, ok := v.store.(counted); ok {
+			c.counts, c.liveBytes = newLedger(), s.LiveBytes()
+			s.EachLive(c.counts.blocks)
+			c.memory.Set(c.memory.Held() + 2*c.counts.bytes()) // found will be as large.
+		}
 	}
-	err := c.run(ctx)
-	if err == nil {
-		err = c.compare()
-	}
-	if err != nil {
-		return fmt.Errorf("check volume %v: %w", v.id, err)
-	}
+	c.state, c.size = v.store.State(), v.size.Load()
 	return nil
 }
 
-// checker gathers what the maps of a volume reference.
-type checker struct {
-	v      *Volume
-	seen   map[atoll.Ordinal]*segmentUse
-	mapped map[uint64]int64 // pages by version; 0 is the present state
+// pin keeps the versions and the checkpoint's own map pages readable, until release is called.
+func (c *checker) pin(ctx context.Context) (release func()) {
+	v := c.v
+	for i := range c.state.Versions {
+		v.hist.hold(c.state.Versions[i].Number, +1)
+	}
+	if s, ok := v.store.(keeper); ok && c.root != nil {
+		parent, segments := v.horizon(&c.state, c.state.CurParent), map[atoll.Ordinal]bool{}
+		own := func(_ uint32, loc atoll.Location, birth uint32) bool {
+			is := loc.Ordinal() >= v.base && loc != 0 && !parent.page(birth)
+			if is {
+				segments[loc.Ordinal()] = true
+			}
+			return is
+		}
+		w := walk{a: c.present(), to: ^uint32(0), node: own}
+		w.leaf = func(li uint32, loc atoll.Location, birth uint32) bool {
+			own(li, loc, birth)
+			return false
+		}
+		_ = w.run(ctx) // The check reads these nodes again, and reports their errors.
+		c.releasePages = s.KeepReadable(slices.Collect(maps.Keys(segments)))
+	}
+	return func() {
+		c.unpinPages()
+		for i := range c.state.Versions {
+			v.hist.hold(c.state.Versions[i].Number, -1)
+		}
+	}
+}
 
-	holdsWrites bool // The checker has the range lock of all pages.
+func (c *checker) unpinPages() {
+	if c.releasePages != nil {
+		c.releasePages()
+		c.releasePages = nil
+		c.v.kickReclaim()
+	}
+}
+
+// present returns the map of the present state as of the checkpoint.
+func (c *checker) present() source {
+	if c.root == nil {
+		return liveOf(c.v.pages)
+	}
+	return &rooted{m: c.v.pages, info: c.root.info, tops: c.root.tops}
+}
+
+// overtaken reports whether a commit has replaced the root or removed a version since the checkpoint.
+func (c *checker) overtaken() bool {
+	return c.v.durable.Load() != c.root || slices.ContainsFunc(c.state.Versions, func(p medium.Version) bool { return c.v.gone(p.Number) })
+}
+
+func (c *checker) unlock() {
+	c.releaseWrites()
+	if c.holdsEvents {
+		c.v.unlockEvent()
+	}
+	c.holdsEvents = false
 }
 
 func (c *checker) releaseWrites() {
@@ -233,9 +370,16 @@ func (c *checker) releaseWrites() {
 	c.holdsWrites = false
 }
 
-// step holds writes up again once they need a checkpoint, which cannot run meanwhile: to free the map's memory,
-// or the blocks that they have overwritten. It ends the check once reads need a checkpoint (V11).
+// step runs before each leaf. If checkpoints go on, it gives up the pinned pages once space is short.
+// Otherwise it holds writes up again once they need a checkpoint: to free the map's memory, or the blocks that they
+// have overwritten. It ends such a check once reads need a checkpoint (V11).
 func (c *checker) step(ctx context.Context) error {
+	if !c.holdsEvents {
+		if c.v.reclaim.short.Load() {
+			c.unpinPages()
+		}
+		return cmp.Or(ctx.Err(), c.v.check("check", 0, 0, false))
+	}
 	if c.v.uncertain.some.Load() {
 		return errUncertain
 	}
@@ -248,17 +392,15 @@ func (c *checker) step(ctx context.Context) error {
 	return err
 }
 
-type segmentUse struct {
-	blocks int
-	used   *[atoll.MaxSegmentBlocks / 64]uint64 // It is nil beyond maxBitmaps.
-}
+// bitmap has a bit for each block of a segment.
+type bitmap [atoll.MaxSegmentBlocks / 64]uint64
 
-// maxBitmaps is in how many segments a check looks for blocks that are used twice, which takes 64 MiB. An aged volume
-// has millions. In the others it only counts; a read would still refuse such a block for its check bits.
+// maxBitmaps is in how many segments a check looks for blocks that are used twice, if the budget has 64 MiB to spare.
+// An aged volume has millions. In the others it only counts; a read would still refuse such a block for its check bits.
 const maxBitmaps = 8192
 
-func newChecker(v *Volume) *checker {
-	return &checker{v: v, seen: make(map[atoll.Ordinal]*segmentUse), mapped: make(map[uint64]int64)}
+func newChecker(v *Volume, memory *budget.Claim) *checker {
+	return &checker{v: v, memory: memory, used: make(map[atoll.Ordinal]*bitmap), mapped: make(map[uint64]int64)}
 }
 
 // use notes n blocks at loc, which nothing may use yet. Ancestors' blocks are
@@ -267,26 +409,24 @@ func (c *checker) use(loc atoll.Location, n int, what string, idx uint64) error 
 	if loc == elsewhere || loc != 0 && loc.Ordinal() < c.v.base {
 		return nil
 	}
-	s := c.seen[loc.Ordinal()]
-	if s == nil {
-		s = new(segmentUse)
-		if len(c.seen) < maxBitmaps {
-			s.used = new([atoll.MaxSegmentBlocks / 64]uint64)
-		}
-		c.seen[loc.Ordinal()] = s
+	o := loc.Ordinal()
+	used := c.used[o]
+	if c.found.count(o) == 0 && len(c.used) < maxBitmaps && c.memory.TrySpare(c.memory.Held()+atoll.MaxSegmentBlocks/8) {
+		used = new(bitmap)
+		c.used[o] = used
 	}
-	s.blocks += n
+	c.found.blocks(o, n)
 	for b := int(loc.Block()); n > 0; b, n = b+1, n-1 {
 		if loc.Ordinal() == 0 || b >= atoll.MaxSegmentBlocks {
 			return fmt.Errorf("%s %d points to %v, which does not exist: %w", what, idx, loc, atoll.ErrCorrupt)
 		}
-		if s.used == nil {
+		if used == nil {
 			continue
 		}
-		if s.used[b>>6]&(1<<(b&63)) != 0 {
+		if used[b>>6]&(1<<(b&63)) != 0 {
 			return fmt.Errorf("%s %d points to %v, which holds other data: %w", what, idx, loc, atoll.ErrCorrupt)
 		}
-		s.used[b>>6] |= 1 << (b & 63)
+		used[b>>6] |= 1 << (b & 63)
 	}
 	return nil
 }
@@ -294,10 +434,9 @@ func (c *checker) use(loc atoll.Location, n int, what string, idx uint64) error 
 // run notes every page, leaf and node of all maps: of each version what its
 // parent does not have, which no other may have either.
 func (c *checker) run(ctx context.Context) error {
-	v := c.v
-	st := v.store.State()
+	v, st := c.v, c.state
 	if _, view := v.store.(viewStore); view {
-		return c.version(ctx, &medium.State{}, 0, 0, liveOf(v.pages), v.size.Load())
+		return c.version(ctx, &medium.State{}, 0, 0, c.present(), c.size)
 	}
 	for i := range st.Versions {
 		p := &st.Versions[i]
@@ -315,11 +454,7 @@ func (c *checker) run(ctx context.Context) error {
 			return fmt.Errorf("version %d: %w", p.Number, err)
 		}
 	}
-	var cur source = liveOf(v.pages)
-	if root := v.durable.Load(); root != nil && !v.opts.ReadOnly {
-		cur = &rooted{m: v.pages, info: root.info, tops: root.tops}
-	}
-	return c.version(ctx, &st, 0, st.CurParent, cur, v.size.Load())
+	return c.version(ctx, &st, 0, st.CurParent, c.present(), c.size)
 }
 
 // version notes what a version, or the present state, has beyond its parent.
@@ -390,26 +525,22 @@ func (c *checker) page(number, page uint64, loc, was atoll.Location, size int64,
 }
 
 // compare holds what was found against the counts kept.
-func (c *checker) compare() error {
-	if c.v.opts.ReadOnly {
-		return nil
+func (c *checker) compare() (err error) {
+	if c.root != nil && c.root.info.Mapped != c.mapped[0] {
+		return fmt.Errorf("%d pages are mapped, the root says %d: %w", c.mapped[0], c.root.info.Mapped, atoll.ErrCorrupt)
 	}
-	if root := c.v.durable.Load(); root != nil && root.info.Mapped != c.mapped[0] {
-		return fmt.Errorf("%d pages are mapped, the root says %d: %w", c.mapped[0], root.info.Mapped, atoll.ErrCorrupt)
-	}
-	s, ok := c.v.store.(counted)
-	if !ok {
+	if c.counts == nil {
 		return nil
 	}
 	sum := int64(0)
-	for o, use := range c.seen {
-		sum += int64(use.blocks) * atoll.BlockSize
-		if n, ok := s.LiveBlocks(o); !ok || n != use.blocks {
-			return fmt.Errorf("segment %d has %d live blocks, the medium says %d (there: %t): %w", o, use.blocks, n, ok, atoll.ErrCorrupt)
+	c.found.each(func(o atoll.Ordinal, blocks int) {
+		sum += int64(blocks) * atoll.BlockSize
+		if n := c.counts.count(o); n != blocks && err == nil {
+			err = fmt.Errorf("segment %d has %d live blocks, the medium says %d: %w", o, blocks, n, atoll.ErrCorrupt)
 		}
+	})
+	if err == nil && c.liveBytes != sum {
+		err = fmt.Errorf("%d bytes are referenced, the medium counts %d: %w", sum, c.liveBytes, atoll.ErrCorrupt)
 	}
-	if kept := s.LiveBytes(); kept != sum {
-		return fmt.Errorf("%d bytes are referenced, the medium counts %d: %w", sum, kept, atoll.ErrCorrupt)
-	}
-	return nil
+	return err
 }

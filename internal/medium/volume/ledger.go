@@ -92,6 +92,24 @@ func (g *ledger) blocks(o atoll.Ordinal, d int) {
 	g.chunks[i][o%ledgerChunk] += int32(d)
 }
 
+// count returns the blocks counted for a segment.
+func (g *ledger) count(o atoll.Ordinal) int {
+	if i := int(o / ledgerChunk); i < len(g.chunks) && g.chunks[i] != nil {
+		return int(g.chunks[i][o%ledgerChunk])
+	}
+	return 0
+}
+
+// bytes returns the ledger's memory.
+func (g *ledger) bytes() (n int64) {
+	for _, c := range g.chunks {
+		if c != nil {
+			n += 4 * ledgerChunk
+		}
+	}
+	return n + 8*int64(len(g.chunks))
+}
+
 // each calls fn for every segment whose count changed, in order.
 func (g *ledger) each(fn func(o atoll.Ordinal, d int)) {
 	for i, c := range g.chunks {

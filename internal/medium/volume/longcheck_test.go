@@ -56,7 +56,7 @@ func TestWritesPassLongCheck(t *testing.T) {
 	})
 }
 
-// Only a checkpoint frees overwritten blocks, so overwrites must not fill the disks during a check.
+// Only a checkpoint frees overwritten blocks, so overwrites must not fill the disks during a check that holds those up.
 func TestOverwritesWaitForLongCheckOnFullDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const diskSize = 128 << 20
@@ -83,7 +83,7 @@ func TestOverwritesWaitForLongCheckOnFullDisks(t *testing.T) {
 		checked := make(chan error, 1)
 		go func() {
 			defer slow.Store(false)
-			checked <- v.Check(ctx)
+			checked <- v.checkExclusively(ctx)
 		}()
 		data := bytes.Repeat([]byte{1}, 256<<10)
 		for written := 0; written < diskSize && err == nil; written += len(data) {
@@ -95,7 +95,7 @@ func TestOverwritesWaitForLongCheckOnFullDisks(t *testing.T) {
 	})
 }
 
-// Only a checkpoint makes the pages of a failed write readable again, so a check lets one pass.
+// Only a checkpoint makes the pages of a failed write readable again, so even an exclusive check lets one pass.
 func TestFailedWriteInterruptsLongCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slow atomic.Bool
@@ -112,7 +112,7 @@ func TestFailedWriteInterruptsLongCheck(t *testing.T) {
 
 		slow.Store(true)
 		checked := make(chan error, 1)
-		go func() { checked <- d.v.Check(t.Context()) }()
+		go func() { checked <- d.v.checkExclusively(t.Context()) }()
 		time.Sleep(5 * time.Second)
 		d.abandon("expired", func(ctx context.Context) error { return d.write(ctx, 1, 7) })
 		err := d.v.Read(t.Context(), make([]byte, atoll.BlockSize), atoll.BlockSize)

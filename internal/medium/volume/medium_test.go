@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
@@ -104,12 +105,11 @@ func runOnMedium(t *testing.T, mode Mode, seed uint64) {
 // checkpoint was just written and nothing changed since.
 func checkLive(t *testing.T, v *Volume, med *medium.Medium) {
 	t.Helper()
-	c := newChecker(v)
+	c := newChecker(v, new(budget.Claim))
+	c.state, c.root, c.size = v.store.State(), v.durable.Load(), v.size.Load()
 	no(t, c.run(t.Context()))
 	sum := int64(0)
-	for _, use := range c.seen {
-		sum += int64(use.blocks) * atoll.BlockSize
-	}
+	c.found.each(func(_ atoll.Ordinal, blocks int) { sum += int64(blocks) * atoll.BlockSize })
 	if live := med.Stats().Live; live != sum {
 		t.Errorf("the map references %d bytes, the medium counts %d", sum, live)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 )
 
 // source is a map to be walked: that of a version, or the present one. Equal
@@ -412,6 +413,7 @@ func (w *walk) leafAt(ctx context.Context, nds []*node, li uint32) error {
 	if err != nil {
 		return err
 	}
+	progress.From(ctx).Add(progress.MapPages, 1)
 	return w.pages(li, &w.mine, w.them)
 }
 
@@ -470,6 +472,7 @@ func (v *Volume) source(ctx context.Context, number uint64) (*rooted, error) {
 	if err != nil {
 		return nil, err
 	}
+	progress.From(ctx).Add(progress.MapPages, 1)
 	r, err := parseRooted(v.pages, root)
 	if err != nil {
 		return nil, fmt.Errorf("version %d: %w", number, err)

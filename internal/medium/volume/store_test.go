@@ -415,12 +415,16 @@ func (s *memStore) Live(o atoll.Ordinal, delta int) {
 	}
 }
 
-func (s *memStore) LiveBlocks(o atoll.Ordinal) (int, bool) {
+func (s *memStore) EachLive(fn func(atoll.Ordinal, int)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.disk.mu.Lock()
 	defer s.disk.mu.Unlock()
-	return s.live[o], s.disk.segs[o] != nil
+	for o, n := range s.live {
+		if s.disk.segs[o] != nil {
+			fn(o, n)
+		}
+	}
 }
 
 func (s *memStore) LiveBytes() (sum int64) {

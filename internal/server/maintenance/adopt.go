@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/storage/controller"
@@ -18,13 +19,14 @@ import (
 // ErrNoRecord is Adopt's error if neither the log nor the caller says what kind of medium it is.
 var ErrNoRecord = fmt.Errorf("the segments do not say what they are: %w", atoll.ErrInvalid)
 
-// stepLimit bounds one step of Adopt or Discard: a listing, the search of the log, or the work on one replica.
+// stepLimit bounds one step of Adopt or Discard: a listing, one read of the log, or the work on one replica.
 // Their total time grows with the medium, and has no limit.
 const stepLimit = time.Hour
 
 func step(ctx context.Context, fn func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
+	defer progress.From(ctx).Add(progress.Replicas, 1)
 	return fn(ctx)
 }
 
@@ -36,8 +38,9 @@ func Adopt(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, want 
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	searching, cancel := context.WithTimeout(ctx, stepLimit)
+	searching, cancel := progress.WithTimeout(ctx, stepLimit)
 	defer cancel()
+	progress.From(ctx).Step("searching the log", progress.Records, 0)
 	f, damage := medium.Find(searching, nodes, want.ID, 0, copies)
 	if damage != nil && !errors.Is(damage, medium.ErrDamagedLog) {
 		return catalog.Medium{}, damage
@@ -80,7 +83,10 @@ func adoptCopysets(ctx context.Context, cat *catalog.Catalog, nodes *stream.Node
 		replicas[c.Seg] = append(replicas[c.Seg], c)
 	}
 	var segs []controller.FoundSegment
-	for _, s := range holdersOf(st, copies, f.Head.Dropped) {
+	found, meter := holdersOf(st, copies, f.Head.Dropped), progress.From(ctx)
+	meter.Step("placing replicas", progress.Segments, int64(len(found)))
+	for _, s := range found {
+		meter.Add(progress.Segments, 1)
 		set := st.CopysetOf(s.ID)
 		if set.ID == 0 {
 			segs = append(segs, s)
@@ -156,6 +162,7 @@ func Discard(ctx context.Context, cat *catalog.Catalog, nodes *stream.Nodes, id 
 	if len(pins) > 0 {
 		return 0, fmt.Errorf("clones depend on it: %w", atoll.ErrBusy)
 	}
+	progress.From(ctx).Step("deleting", progress.Replicas, int64(len(copies)))
 	for _, c := range copies {
 		if err := requireUnknown(ctx, cat, id); err != nil { // Somebody may adopt the medium meanwhile.
 			return 0, err

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/storage/controller"
@@ -141,6 +142,7 @@ func findPlaces(ctx context.Context, nodes *stream.Nodes, s *controller.FoundSeg
 	s.Places = map[atoll.NodeID]int{}
 	for _, id := range s.Holders {
 		shape, shard, err := shardAt(ctx, nodes, id, s.ID)
+		progress.From(ctx).Add(progress.Replicas, 1)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()

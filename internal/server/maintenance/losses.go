@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/periodic"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/storage/controller"
@@ -113,6 +114,7 @@ func (s *lossSearch) addPage(ctx context.Context, heads []catalog.Head) error {
 		return err
 	}
 	for _, h := range heads {
+		progress.From(ctx).Add(progress.Media, 1)
 		m, decoded := records[h.Medium]
 		if !decoded {
 			m = &catalog.Medium{ID: h.Medium, Name: h.Medium.String()}

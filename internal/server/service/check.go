@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/base/qos"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
@@ -74,20 +75,17 @@ func (b *Backend) Check(ctx context.Context, rec catalog.Medium, readAll bool) (
 func (b *Backend) checkOpen(ctx context.Context, o *mediaset.Handle, readAll bool) (*atollv1.CheckVolumeResponse, error) {
 	out := &atollv1.CheckVolumeResponse{}
 	before := o.Volume().Stats().BlocksRead
-	var found []error
-	if readAll {
-		sum, bad := o.Medium().Mend(qos.WithPacer(ctx, b.opts.Background))
-		out.CheckedBytes, out.DamagedBytes, out.RepairedBytes = sum.Checked*atoll.BlockSize, sum.Damaged*atoll.BlockSize, sum.Repaired*atoll.BlockSize
-		found = append(bad, o.Volume().Verify(ctx))
-	} else {
-		found = append(found, o.Volume().Check(ctx))
-	}
-	found = append(found, o.Medium().Check(ctx), o.Slot().Check(ctx))
-	for _, err := range found {
-		for _, err := range split(err) {
+	for _, step := range b.checkSteps(o, readAll, out) {
+		for _, err := range split(step(ctx)) {
 			if err := finding(out, err); err != nil {
 				return nil, err
 			}
+		}
+		if ctx.Err() != nil {
+			return nil, b.keepFindings(ctx, o, out)
+		}
+		for _, problem := range out.Problems {
+			progress.From(ctx).Found(problem)
 		}
 	}
 	st := o.Volume().Stats()
@@ -99,6 +97,40 @@ func (b *Backend) checkOpen(ctx context.Context, o *mediaset.Handle, readAll boo
 		out.Problems = append(out.Problems, loss.Text)
 	}
 	return out, nil
+}
+
+// segmentCheckBytes is the memory that a medium's check needs for the lists of one segment and its replicas.
+const segmentCheckBytes = 768
+
+// checkSteps returns the parts of a check. Each claims its own memory, so none waits while it holds some.
+func (b *Backend) checkSteps(o *mediaset.Handle, readAll bool, out *atollv1.CheckVolumeResponse) []func(context.Context) error {
+	withLists := func(step func(context.Context) error) func(context.Context) error {
+		return func(ctx context.Context) error {
+			claim, err := o.Volume().ClaimForCheck(ctx, int64(o.Medium().Stats().Segments)*segmentCheckBytes)
+			if err != nil {
+				return err
+			}
+			defer claim.Release()
+			return step(ctx)
+		}
+	}
+	if !readAll {
+		return []func(context.Context) error{o.Volume().Check, withLists(o.Medium().Check), o.Slot().Check}
+	}
+	repair := func(ctx context.Context) error {
+		sum, bad := o.Medium().Mend(qos.WithPacer(ctx, b.opts.Background))
+		out.CheckedBytes, out.DamagedBytes, out.RepairedBytes = sum.Checked*atoll.BlockSize, sum.Damaged*atoll.BlockSize, sum.Repaired*atoll.BlockSize
+		return errors.Join(bad...)
+	}
+	return []func(context.Context) error{withLists(repair), o.Volume().Verify, withLists(o.Medium().Check), o.Slot().Check}
+}
+
+// keepFindings records what an interrupted check has found, and returns its error. It records it as a check that has not
+// read everything, which neither clears a defect nor calls one beyond repair.
+func (b *Backend) keepFindings(ctx context.Context, o *mediaset.Handle, out *atollv1.CheckVolumeResponse) error {
+	own, cancel := context.WithTimeout(context.WithoutCancel(ctx), atoll.RequestTimeout)
+	defer cancel()
+	return errors.Join(fmt.Errorf("check %q: %w", o.Name(), ctx.Err()), b.monitor.RecordCheck(own, o.Medium().Info(), false, out))
 }
 
 // maxFindings bounds the lists of an answer.

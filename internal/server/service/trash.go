@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
@@ -292,7 +293,9 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 	}
 	out := &atollv1.PurgeTrashResponse{}
 	var unknown error
+	progress.From(ctx).Step("deleting", progress.Media, int64(len(list)))
 	for _, m := range list {
+		progress.From(ctx).Add(progress.Media, 1)
 		if err := b.stopCheck(ctx, m); err != nil {
 			return nil, err
 		}

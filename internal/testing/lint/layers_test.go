@@ -54,6 +54,7 @@ var layers = map[string]int{
 	"internal/base/periodic": 1,
 	"internal/base/holes":    1,
 	"internal/base/await":    1,
+	"internal/base/progress": 1,
 
 	"internal/base/budget":   2,
 	"internal/base/crypt":    2,

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -45,6 +46,7 @@ type App struct {
 	passwords    passwordCache
 	CAFile       string
 	Timeout      time.Duration
+	timeoutFlag  *pflag.Flag
 }
 
 // AddFlags declares the global flags on the root command.
@@ -61,7 +63,8 @@ func (a *App) AddFlags(root *cobra.Command) {
 	f.BoolVarP(&a.exact, "exact", "p", false, "print sizes in exact bytes")
 	f.BoolVarP(&a.Quiet, "quiet", "q", false, "suppress progress and hints")
 	f.BoolVar(&a.noProgress, "no-progress", false, "suppress progress")
-	DurationVar(f, &a.Timeout, "timeout", 60*time.Second, "how long to wait for the server")
+	DurationVar(f, &a.Timeout, "timeout", 60*time.Second, "how long to wait for the server without progress")
+	a.timeoutFlag = f.Lookup("timeout")
 	root.PersistentPreRunE = func(*cobra.Command, []string) error {
 		switch a.format {
 		case "":
@@ -177,15 +180,6 @@ func caHash(credential string) (string, bool) {
 		return "", false
 	}
 	return parts[1], true
-}
-
-// Call runs fn with a client and the global deadline.
-func (a *App) Call(cmd *cobra.Command, fn func(ctx context.Context, c *api.Client) error) error {
-	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
-		defer cancel()
-		return fn(ctx, c)
-	})
 }
 
 // Work runs fn with a client and no deadline, for long operations.

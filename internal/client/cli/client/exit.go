@@ -124,7 +124,7 @@ func (a *App) PrintError(cmd *cobra.Command, err error) {
 		}
 	}
 	if errors.Is(err, context.Canceled) {
-		fmt.Fprintln(a.Err, "interrupted")
+		fmt.Fprintln(a.Err, interruptedText(err))
 		return
 	}
 	name := "atoll"

@@ -113,6 +113,43 @@ func (a *App) Plain(v any) error {
 	return err
 }
 
+// List prints what Plain would print for a slice, or with jsonl for each element, without keeping the elements.
+type List struct {
+	a     *App
+	begun bool
+}
+
+// JSONList returns an empty list.
+func (a *App) JSONList() *List { return &List{a: a} }
+
+// Add prints an element.
+func (l *List) Add(v any) error {
+	if l.a.Output != "json" {
+		return l.a.Plain(v)
+	}
+	b, err := json.MarshalIndent(v, "  ", "  ")
+	if err != nil {
+		return fmt.Errorf("write json: %w", err)
+	}
+	before := ","
+	if !l.begun {
+		before, l.begun = "[", true
+	}
+	_, err = fmt.Fprintf(l.a.Out, "%s\n  %s", before, b)
+	return err
+}
+
+// End closes the array. Without it, the output of a failed command is not valid JSON.
+func (l *List) End() (err error) {
+	switch {
+	case l.begun:
+		_, err = fmt.Fprint(l.a.Out, "\n]\n")
+	case l.a.Output == "json":
+		_, err = fmt.Fprintln(l.a.Out, "[]")
+	}
+	return err
+}
+
 // PlainJSON is protojson with 64-bit integers as JSON numbers, as people and jq
 // expect of byte counts; they stay exact up to 2^53.
 func PlainJSON(m proto.Message) ([]byte, error) {

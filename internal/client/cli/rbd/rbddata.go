@@ -229,7 +229,7 @@ func (r *rbdCall) diff() error {
 
 // usage is "rbd du": of an image, a snapshot, or all images of a pool.
 func (r *rbdCall) usage() error {
-	return r.Work(r.cmd.Context(), func(ctx context.Context, c *api.Client) error {
+	return r.LongCall(r.cmd, func(ctx context.Context, c *api.Client) error {
 		var specs []cli.Spec
 		named := len(r.args) > 0 || r.has("image") || r.has("from-snap") || r.has("snap")
 		if named {
