@@ -95,14 +95,15 @@ func (m *Meter) Relay(from Report) {
 	}
 }
 
-// Queue runs wait, which waits for other work. That has its own timeout, so waiting counts as progress.
-func (m *Meter) Queue(name string, wait func() error) error {
+// Unmetered runs a step that cannot report, and counts its time as progress. Something else must bound the step's
+// waits, such as the timeouts of the work that it queues behind.
+func (m *Meter) Unmetered(name string, step func() error) error {
 	if m != nil {
 		m.Step(name, "", 0)
 		m.pause(+1)
 		defer m.pause(-1)
 	}
-	return wait()
+	return step()
 }
 
 // Await lets the time of a client's meter run until done is called, which also clears the display.

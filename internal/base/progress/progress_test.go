@@ -37,13 +37,13 @@ func TestTimeoutRunsFromLastProgress(t *testing.T) {
 	})
 }
 
-func TestQueueCountsAsProgress(t *testing.T) {
+func TestUnmeteredWorkCountsAsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		reports := 0
 		stop := From(ctx).Watch(time.Second, func(Report) { reports++ })
-		err := From(ctx).Queue("waiting", func() error {
+		err := From(ctx).Unmetered("waiting", func() error {
 			time.Sleep(time.Hour + time.Second/2)
 			return ctx.Err()
 		})

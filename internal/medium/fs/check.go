@@ -30,8 +30,7 @@ func (f *FS) Check(ctx context.Context) error {
 		return err
 	}
 	defer f.exit()
-	meter.Step("checking the index", "", 0)
-	if err := f.index.Check(); err != nil {
+	if err := meter.Unmetered("checking the index", f.index.Check); err != nil { // Each of its reads has a timeout.
 		return err
 	}
 	snap := f.index.NewSnapshot()

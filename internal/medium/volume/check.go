@@ -34,7 +34,7 @@ const checkBytes = 4 << 20
 // ClaimForCheck waits until the checks that run leave some bytes of their share of memory.
 func (v *Volume) ClaimForCheck(ctx context.Context, bytes int64) (*budget.Claim, error) {
 	claim := v.opts.Memory.Share(budget.Checks).Claim()
-	return &claim, progress.From(ctx).Queue("waiting for other checks", func() error { return claim.WaitUnbounded(ctx, bytes) })
+	return &claim, progress.From(ctx).Unmetered("waiting for other checks", func() error { return claim.WaitUnbounded(ctx, bytes) })
 }
 
 // Verify is Check, and then reads all data from the log, of versions too,
