@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
@@ -85,15 +86,14 @@ func TestRemoveLostNodeAsks(t *testing.T) {
 	}
 }
 
-// deadlineServer notes whether a removal may take more than an hour.
+// deadlineServer notes whether a removal may go without progress for more than an hour.
 type deadlineServer struct {
 	fakeServer
 	long atomic.Bool
 }
 
 func (s *deadlineServer) SetNode(ctx context.Context, r *atollv1.SetNodeRequest) (*atollv1.Node, error) {
-	end, bounded := ctx.Deadline()
-	s.long.Store(!bounded || time.Until(end) > time.Hour)
+	s.long.Store(progress.Timeout(ctx) > time.Hour)
 	return &atollv1.Node{Id: r.Id}, nil
 }
 
