@@ -32,7 +32,8 @@ type history struct {
 	// with an error. A checkpoint leaves it behind; no event may come before.
 	doubt atomic.Bool
 
-	changed atomic.Pointer[map[versionPair]int64] // Changed keeps its counts here.
+	changed  atomic.Pointer[map[versionPair]int64] // Changed keeps its counts here.
+	children atomic.Pointer[childIndex]
 
 	mu     sync.Mutex
 	parent uint64 // version that the present state grew from

@@ -110,6 +110,17 @@ func costsWithVersions(t *testing.T, versions, segmentPages int) (search, firstD
 		}
 	}
 	firstDU, nextDU = measure(du), measure(du)
+	indexes := map[*childIndex]bool{}
+	unique := measure(func() {
+		for _, version := range list {
+			_, _, err := v.Usage(ctx, version.Number)
+			no(t, err)
+			indexes[v.hist.children.Load()] = true
+		}
+	})
+	if len(indexes) != 1 || indexes[nil] || unique.maps > 2*int64(versions) {
+		t.Errorf("the unique bytes of %d versions cost %+v, and %d indexes of their children", versions, unique, len(indexes))
+	}
 	for i := range 5 {
 		cost := measure(func() {
 			live, err := v.liveRuns(ctx, gathered.first)

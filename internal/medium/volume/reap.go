@@ -161,7 +161,7 @@ func (v *Volume) removable(st *medium.State, p *medium.Version, may map[uint64]b
 	v.hist.mu.Lock()
 	held := v.hist.holds[p.Number] > 0
 	v.hist.mu.Unlock()
-	lines := len(st.Children(p.Number))
+	lines := len(v.children(st, p.Number))
 	if st.CurParent == p.Number {
 		lines++
 	}
@@ -243,7 +243,7 @@ func (v *Volume) exclusive(ctx context.Context, st *medium.State, p *medium.Vers
 		return nil, err
 	}
 	var others []source
-	for _, n := range st.Children(p.Number) {
+	for _, n := range v.children(st, p.Number) {
 		s, err := v.source(ctx, n)
 		if err != nil {
 			return nil, err
