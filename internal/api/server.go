@@ -406,7 +406,7 @@ func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		}
 		var resp connect.AnyResponse
 		err := callWithVisibleCursor(req.Any(), func() (_ any, err error) {
-			resp, err = next(ctx, req)
+			resp, err = answer(ctx, req, next)
 			if err != nil {
 				return nil, err
 			}

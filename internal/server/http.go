@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/listen"
 	"github.com/atollstore/atoll/internal/server/health"
@@ -26,6 +27,8 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 		o.Demo = b
 	}
 	tcp, unix := api.NewHandlers(o)
+	listings := api.NewListings(s.memory.Share(budget.HTTP))
+	tcp, unix = listings.Handler(tcp), listings.Handler(unix)
 	l, err := s.env.Listen.Public(s.cfg.Listen, listen.HTTP)
 	if err != nil {
 		return api.WithHint(fmt.Errorf("api: %w", err), "is another server running? --listen HOST:PORT chooses another address")

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 )
 
@@ -235,11 +236,30 @@ func (g *Gateway) serveCall(r *http.Request, fn callFunc, strict bool, out *repl
 			out.Cluster, out.Servers = dashed(g.o.Cluster), g.o.Servers()
 		}
 	}
-	err := fn(g, ctx, in, out)
+	run := func(out *reply) error { return fn(g, ctx, in, out) }
+	var err error
+	if strings.Contains(r.URL.Path, "/listdir") {
+		*out, err = list(ctx, "listdir", func() (reply, error) {
+			built := *out
+			err := run(&built)
+			return built, err
+		})
+	} else {
+		err = run(out)
+	}
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) && CodeOf(err) != OK {
 		return refuse(Failed, fmt.Sprintf("not done within %v: %v", g.o.Deadline, err))
 	}
 	return err
+}
+
+// list builds an answer within the server's memory for listings.
+func list[T any](ctx context.Context, call string, build func() (T, error)) (T, error) {
+	return api.List(ctx, "curve "+call, func() (T, int, error) {
+		out, err := build()
+		text, _ := json.Marshal(out) // writeJSON reports the error.
+		return out, len(text), err
+	})
 }
 
 // writeJSON sends v as Curve's servers lay it out.

@@ -3,9 +3,11 @@ package curve
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -124,7 +126,7 @@ func (g *Gateway) serveSnapshots(w http.ResponseWriter, r *http.Request, strict 
 		ctx, cancel := context.WithTimeout(r.Context(), snapDeadlineTimes*g.o.Deadline)
 		defer cancel()
 		if err = g.authenticateREST(ctx, r, q, strict); err == nil {
-			err = act.fn(g, actingAs(ctx, q.Get("User")), q, out)
+			err = act.run(actingAs(ctx, q.Get("User")), g, name, q, out)
 		}
 	}
 	code := snapCodeOf(err)
@@ -142,6 +144,19 @@ func (g *Gateway) serveSnapshots(w http.ResponseWriter, r *http.Request, strict 
 	out["Code"], out["Message"] = strconv.Itoa(int(code)), snapMessage(code)
 	g.o.Metrics.done("snapshot", name, int(code), time.Since(start))
 	writeJSON(w, status, out)
+}
+
+// run adds the action's result to out. The actions whose names begin with "Get" are listings.
+func (a action) run(ctx context.Context, g *Gateway, name string, q url.Values, out answer) error {
+	if !strings.HasPrefix(name, "Get") {
+		return a.fn(g, ctx, q, out)
+	}
+	built, err := list(ctx, name, func() (answer, error) {
+		built := answer{}
+		return built, a.fn(g, ctx, q, built)
+	})
+	maps.Copy(out, built)
+	return err
 }
 
 // check refuses a request with a parameter missing, empty or of the wrong form.

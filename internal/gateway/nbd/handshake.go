@@ -255,6 +255,9 @@ func (c *conn) transmissionFlags(info Info) uint16 {
 	return flags
 }
 
+// maxLists is how many lists of exports are in memory at a time.
+const maxLists = 4
+
 // optionList answers LIST with one reply for each export.
 func (c *conn) optionList(data []byte) error {
 	if len(data) > 0 {
@@ -262,6 +265,12 @@ func (c *conn) optionList(data []byte) error {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, c.s.o.OpenTimeout)
 	defer cancel()
+	select {
+	case c.s.lists <- struct{}{}:
+		defer func() { <-c.s.lists }()
+	case <-ctx.Done():
+		return c.replyFailure(optList, fmt.Errorf("other clients are listing the exports: %w", atoll.ErrBusy))
+	}
 	all, err := c.s.o.Exports.List(ctx)
 	if err != nil {
 		return c.replyFailure(optList, err)

@@ -77,6 +77,7 @@ type Server struct {
 	drain    chan struct{} // closed when draining begins
 	once     sync.Once
 	nextID   atomic.Uint64
+	lists    chan struct{} // has a token for each LIST that is being answered
 
 	own, forwarded clients // the latter are other servers
 
@@ -95,7 +96,7 @@ type Server struct {
 // Serve starts a server and returns at once. Close stops it.
 func Serve(o Options) *Server {
 	o.setDefaults()
-	s := &Server{o: o, drain: make(chan struct{}), wakeWatch: make(chan struct{}, 1), quick: quickTime}
+	s := &Server{o: o, drain: make(chan struct{}), wakeWatch: make(chan struct{}, 1), quick: quickTime, lists: make(chan struct{}, maxLists)}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.mu.conns = make(map[*conn]struct{})
 	s.own.share, s.forwarded.share = o.Memory.Share(budget.NBD), o.Memory.Share(budget.NBDForwarded)

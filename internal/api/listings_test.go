@@ -1,0 +1,71 @@
+package api
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
+)
+
+// However many listings are asked for, few are built and few are held at a time. The others wait, or are refused.
+func TestListingsShareMemory(t *testing.T) {
+	for _, clients := range []int{20, 200} {
+		synctest.Test(t, func(t *testing.T) {
+			const size, fit = 1 << 20, 2
+			share := budget.NewShare(budget.HTTP, fit*size*listingFactor)
+			var mu sync.Mutex
+			now, most := map[string]int{}, map[string]int{}
+			count := func(what string, d time.Duration) {
+				mu.Lock()
+				now[what]++
+				most[what] = max(most[what], now[what])
+				mu.Unlock()
+				time.Sleep(d)
+				mu.Lock()
+				now[what]--
+				mu.Unlock()
+			}
+			handler := NewListings(share).Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				_, err := List(r.Context(), "versions", func() (string, int, error) {
+					count("building", time.Millisecond)
+					return "list", size, nil
+				})
+				switch {
+				case err == nil:
+					count("held", time.Second)
+				case errors.Is(err, atoll.ErrBusy):
+					count("refused", 0)
+				default:
+					t.Error(err)
+				}
+			}))
+			var wg sync.WaitGroup
+			for range clients {
+				wg.Go(func() { handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil)) })
+			}
+			wg.Wait()
+			if most["building"] > maxBuilding || most["held"] != fit+1 || (most["refused"] > 0) != (clients > 100) || share.Used() != 0 {
+				t.Errorf("%d clients: at most %v, and %d bytes stay claimed", clients, most, share.Used())
+			}
+		})
+	}
+}
+
+// Listings that wait for a server that is down delay others of their call only briefly.
+func TestHungListingsMakeWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		listings := NewListings(nil)
+		for range maxBuilding + 1 {
+			if _, err := listings.begin(t.Context(), "versions"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(buildTime)
+	})
+}
