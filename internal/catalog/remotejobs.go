@@ -95,6 +95,14 @@ type RemoteJob struct {
 // Active reports whether the job waits or runs.
 func (j RemoteJob) Active() bool { return j.Ended.IsZero() }
 
+// RemoteJob returns a job, or the zero value if there is none.
+func (st *State) RemoteJob(id string) RemoteJob {
+	if j := st.RemoteJobs[id]; j != nil {
+		return *j
+	}
+	return RemoteJob{}
+}
+
 // AddRemoteJob records a job, under a new ID if it has none. It returns ErrExist if the ID is taken,
 // ErrNotExist if the remote is gone, ErrTooLarge beyond MaxRemoteJobs.
 func (c *Catalog) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, error) {

@@ -40,7 +40,7 @@ type State struct {
 
 	Remotes      map[string]Remote            // by name
 	RemoteCopies map[RemoteCopyKey]RemoteCopy // how current each medium's copies are
-	RemoteJobs   map[string]RemoteJob         // by ID
+	RemoteJobs   map[string]*RemoteJob        // by ID; pointers, since each change copies the map
 	RemoteRules  map[string]RemoteRule        // by name
 	Mirrors      map[string]Mirror            // by name
 

@@ -11,6 +11,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/backup/remote"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/retry"
@@ -26,6 +28,10 @@ const (
 	maxIdle  = 4
 	// maxNames bounds those names and the ones that are being opened.
 	maxNames = 256
+	// Each open copy keeps remote.MinReadCache, so the share limits them, though to no fewer than minOpen.
+	minOpen = 2 * maxIdle
+	// closeWait is how long an opening waits for other copies to close.
+	closeWait = 5 * time.Second
 	// openTimeout bounds the choice and the opening of a copy.
 	openTimeout = 5 * time.Minute
 )
@@ -41,8 +47,9 @@ type Options struct {
 
 // Browser opens copies. Its methods may be called concurrently.
 type Browser struct {
-	opts Options
-	read prometheus.Counter
+	opts  Options
+	read  prometheus.Counter
+	slots chan struct{} // slots holds a token for each open copy.
 
 	life    context.Context // life ends with Run.
 	endLife context.CancelFunc
@@ -73,7 +80,8 @@ func New(o Options) *Browser {
 	read := prometheus.NewCounter(prometheus.CounterOpts{Name: "atoll_remote_browse_bytes_total", Help: "Bytes read from stores to open and read copies without a restore."})
 	o.Registry.MustRegister(read)
 	life, endLife := context.WithCancel(context.Background())
-	return &Browser{opts: o, life: life, endLife: endLife, read: read, names: map[nameKey]*entry{}}
+	slots := make(chan struct{}, max(o.Memory.Ceiling()/remote.MinReadCache, minOpen))
+	return &Browser{opts: o, slots: slots, life: life, endLife: endLife, read: read, names: map[nameKey]*entry{}}
 }
 
 // Run closes unused copies until ctx ends. Then it cancels the openings and waits for them.
@@ -165,6 +173,22 @@ func (b *Browser) open(e *entry, remote catalog.Remote, name atoll.CopyName, kin
 	}
 	e.view = view
 	return view, nil
+}
+
+// takeSlot admits one more open copy. At the limit, it closes those that no client has.
+func (b *Browser) takeSlot(ctx context.Context) error {
+	if len(b.slots) == cap(b.slots) {
+		b.evict(time.Now().Add(keepOpen))
+	}
+	ctx, cancel := context.WithTimeout(ctx, closeWait)
+	defer cancel()
+	select {
+	case b.slots <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return api.WithHint(fmt.Errorf("this server has memory for %d open copies, and clients use them all: %w", cap(b.slots), atoll.ErrUnavailable),
+			"close another copy, or raise --memory")
+	}
 }
 
 func (b *Browser) enter(key nameKey) (*entry, error) {

@@ -37,14 +37,14 @@ func copyToVault(t *testing.T, s *server.Server, media ...string) {
 	clienttest.NoError(t, err)
 	cat, deadline := s.Env().Catalog, time.After(10*time.Minute)
 	for _, task := range started.Tasks {
-		for changed := cat.Changed(); cat.State().RemoteJobs[task.Id].Active(); changed = cat.Changed() {
+		for changed := cat.Changed(); cat.State().RemoteJob(task.Id).Active(); changed = cat.Changed() {
 			select {
 			case <-changed:
 			case <-deadline:
 				t.Fatalf("the copy has not ended: %+v", cat.State().RemoteJobs)
 			}
 		}
-		if failure := cat.State().RemoteJobs[task.Id].Error; failure != "" {
+		if failure := cat.State().RemoteJob(task.Id).Error; failure != "" {
 			t.Fatal(failure)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/backup/offsite"
@@ -45,16 +46,21 @@ type pages struct {
 	rec    catalog.Medium
 	log    *slog.Logger
 
+	freeSlot     func()
 	reader       uint64 // reader identifies the lease.
 	stopRenewing func() // stopRenewing is nil at a read-only remote, which takes no leases.
 }
 
 func (b *Browser) openPages(ctx context.Context, at catalog.Remote, c offsite.Copy, rec catalog.Medium) (mediaset.Pages, error) {
-	store, err := offsite.OpenCounted(ctx, at, b.read.Add)
-	if err != nil {
+	if err := b.takeSlot(ctx); err != nil {
 		return nil, err
 	}
-	p := &pages{store: store, stored: c, rec: rec, log: b.opts.Log.With("copy", rec.Name), reader: rand.Uint64()}
+	store, err := offsite.OpenCounted(ctx, at, b.read.Add)
+	if err != nil {
+		<-b.slots
+		return nil, err
+	}
+	p := &pages{store: store, freeSlot: sync.OnceFunc(func() { <-b.slots }), stored: c, rec: rec, log: b.opts.Log.With("copy", rec.Name), reader: rand.Uint64()}
 	if !at.ReadOnly {
 		p.renew(ctx) // The lease comes first, so that the reader checks that the copy was still there.
 		p.stopRenewing = periodic.Tick(renewEvery, p.renew)
@@ -90,6 +96,7 @@ func (p *pages) Close(ctx context.Context) error {
 }
 
 func (p *pages) closeStore(ctx context.Context) {
+	defer p.freeSlot()
 	defer p.store.Close()
 	if p.stopRenewing == nil {
 		return

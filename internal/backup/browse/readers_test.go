@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/server/virtualtest"
 	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
@@ -92,4 +93,28 @@ func testRetentionSparesAnOpenCopy(t *testing.T) {
 	clienttest.OpenVolume(t, s, "disk@last@vault") // The name no longer keeps the first copy open.
 	clienttest.Eventually(t, "one lease", func() bool { leases, _ := objects(filepath.Join(dir, "leases")); return len(leases) == 1 })
 	copyAndKeep(4, 3, 4)
+}
+
+// The memory for copies limits how many are open. Those without a client make way.
+func TestOpenCopiesAreLimited(t *testing.T) {
+	tiertest.Standard(t)
+	virtualtest.Run(t, func(t *testing.T) {
+		const limit = 8
+		s := servertest.New(t, "--memory=320M")
+		addVault(t, s, t.TempDir(), false)
+		var names []string
+		for i := range limit + 1 {
+			names = append(names, fmt.Sprint("disk", i))
+			clienttest.CreateVolume(t, s, names[i], "")
+		}
+		copyToVault(t, s, names...)
+		for _, name := range names[1:limit] {
+			clienttest.OpenVolume(t, s, name+"@1@vault")
+		}
+		first := clienttest.OpenVolume(t, s, names[0]+"@1@vault")
+		_, _, err := clienttest.OpenExport(t.Context(), s, names[limit]+"@1@vault")
+		clienttest.WantError(t, err, atoll.ErrUnavailable)
+		clienttest.Release(s, first)
+		clienttest.OpenVolume(t, s, names[limit]+"@1@vault")
+	})
 }

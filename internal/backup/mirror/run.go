@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -206,6 +207,9 @@ func (g *Manager) report(ctx context.Context, m catalog.Mirror) error {
 
 // forgetCopies removes the reports about media that are in no mirror with that remote any more.
 func (g *Manager) forgetCopies(ctx context.Context, st *catalog.State) {
+	if !slices.ContainsFunc(slices.Collect(maps.Values(st.Remotes)), func(r catalog.Remote) bool { return r.Kind == catalog.RemoteCluster }) {
+		return // A rule changes the catalog several times for each of its records.
+	}
 	var remotes map[atoll.MediumID]string
 	for k := range st.RemoteCopies {
 		if st.Remotes[k.Remote].Kind != catalog.RemoteCluster {

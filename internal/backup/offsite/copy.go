@@ -74,8 +74,11 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	if err != nil {
 		return err
 	}
-	src.close() // The source's pin would hold the base's space.
-	r.deleteSuperseded(ctx, rec, j)
+	superseded := slices.ContainsFunc(src.pages.Versions(), func(v medium.Version) bool { return v.Number < j.Version && v.Props[PropMadeFor] == j.Remote })
+	src.close()     // The source's pin would hold the base's space.
+	if superseded { // Otherwise the medium need not be opened.
+		r.deleteSuperseded(ctx, rec, j)
+	}
 	if j.Scheduled && !awaitsGroup(r.cat.State(), j.RemoteJob) {
 		pass := retentionPass{Runner: r, store: store, job: j, mayRead: true}
 		if err := pass.run(ctx); err != nil { // The new copy is good nevertheless.

@@ -30,7 +30,7 @@ func NewFamilies(store *Store, cat *catalog.Catalog, copies []Copy) *Families {
 	f := &Families{store: store, cat: cat, shared: map[string]bool{}, started: map[string][]relative{}, resumable: map[string]bool{}}
 	sizes := map[string]int{}
 	for _, j := range cat.State().RemoteJobs {
-		if j.Temporary && resumable(j) {
+		if j.Temporary && resumable(*j) {
 			f.resumable[remote.MediumKey(j.CopyID)] = true
 			sizes[remote.FamilyKey(j.CopyID)]++
 		}

@@ -16,10 +16,13 @@ type group struct {
 	copies  map[string]Copy // The key is the source.
 	intact  int             // intact counts the copies that restore.
 	earlier []*group        // These groups precede this one in a medium's history.
+
+	dropped  int  // groupSummary has dropped so many from copies.
+	misdated bool // One of those had a wrong date.
 }
 
 // arrived reports whether the store has a copy of every member, and complete whether all of them restore.
-func (g *group) arrived() bool  { return g.Size > 0 && len(g.copies) >= g.Size }
+func (g *group) arrived() bool  { return g.Size > 0 && len(g.copies)+g.dropped >= g.Size }
 func (g *group) complete() bool { return g.Size > 0 && g.intact >= g.Size }
 
 // restores reports whether the group has an intact copy of a medium.
@@ -35,13 +38,21 @@ func (c Copy) series() series { return series{clusterOf(c.Medium), c.Meta.Member
 
 // groupsOf returns the groups of each series, the newest first. The media's histories give the order,
 // and times decide only between groups that no medium links.
-func groupsOf(media []history) map[series][]*group {
-	return groupsBy(media, func(c Copy) catalog.CopyGroup { return c.Meta.Member })
-}
+func groupsOf(media []history) map[series][]*group { return groupsBy(media, Copy.member) }
+
+func (c Copy) member() catalog.CopyGroup { return c.Meta.Member }
 
 // groupsBy is groupsOf with each copy in the group that groupOf returns, or in none if that has no ID.
 func groupsBy(media []history, groupOf func(Copy) catalog.CopyGroup) map[series][]*group {
-	found := map[series]map[string]*group{}
+	found := groupSet{}
+	found.add(media, groupOf)
+	return found.ordered()
+}
+
+// groupSet has the groups of each series by their IDs.
+type groupSet map[series]map[string]*group
+
+func (found groupSet) add(media []history, groupOf func(Copy) catalog.CopyGroup) {
 	for _, h := range media {
 		previous := map[series]*group{}
 		for _, c := range h.copies {
@@ -69,6 +80,9 @@ func groupsBy(media []history, groupOf func(Copy) catalog.CopyGroup) map[series]
 			previous[s] = g
 		}
 	}
+}
+
+func (found groupSet) ordered() map[series][]*group {
 	ordered := map[series][]*group{}
 	for s, groups := range found {
 		ordered[s] = newestFirst(slices.Collect(maps.Values(groups)))
@@ -108,10 +122,7 @@ func keptGroups(rules []settings.Rule, groups []*group) map[string]bool {
 		var counted []Copy
 		for _, g := range slices.Backward(filter(groups, counts)) {
 			var c Copy
-			c.ID, c.Time, c.Meta.Rule = g.ID, g.Time, g.rule
-			for _, member := range g.copies {
-				c.misdated = c.misdated || member.misdated
-			}
+			c.ID, c.Time, c.Meta.Rule, c.misdated = g.ID, g.Time, g.rule, g.misdated
 			counted = append(counted, c)
 		}
 		for _, c := range keptByAny(rules, counted) {
@@ -147,15 +158,44 @@ func policiesOf(st *catalog.State, remote string) map[string]policy {
 	return policies
 }
 
+// groupSummary is what retention has to know of all media to decide on one. It holds no copies.
+type groupSummary struct {
+	groups groupSet
+	newest map[string]bool // newest has the results of newestGroups.
+}
+
+func newGroupSummary() groupSummary { return groupSummary{groupSet{}, map[string]bool{}} }
+
+// add counts the copies of further media.
+func (s groupSummary) add(l Listing, policies map[string]policy) {
+	maps.Copy(s.newest, l.newestGroups(policies))
+	s.groups.add(l.media, Copy.member)
+	for _, groups := range s.groups {
+		for _, g := range groups {
+			for _, c := range g.copies {
+				g.dropped, g.misdated = g.dropped+1, g.misdated || c.misdated
+			}
+			g.copies = map[string]Copy{}
+		}
+	}
+}
+
 // expiredUnder returns the copies that neither their medium's retention nor their group keeps. The
 // listing must have all media of those groups.
-func (l Listing) expiredUnder(policies map[string]policy) (out []Copy, err error) {
+func (l Listing) expiredUnder(policies map[string]policy) ([]Copy, error) {
+	all := newGroupSummary()
+	all.add(l, policies)
+	return l.expiredAmong(all, policies)
+}
+
+// expiredAmong is expiredUnder for some of the media in a summary.
+func (l Listing) expiredAmong(all groupSummary, policies map[string]policy) (out []Copy, err error) {
 	type retention struct {
 		series
 		policy
 	}
-	groups, kept := groupsOf(l.media), map[retention]map[string]bool{}
-	newest, periods := l.newestGroups(policies), map[policy][]settings.Rule{}
+	groups, kept := all.groups.ordered(), map[retention]map[string]bool{}
+	newest, periods := all.newest, map[policy][]settings.Rule{}
 	for _, h := range l.media {
 		p := policies[h.source]
 		if periods[p] == nil {

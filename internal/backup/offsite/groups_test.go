@@ -141,7 +141,15 @@ func TestRetentionKeepsGroups(t *testing.T) {
 		{"the oldest stays while periods are free", "0:ab 24:ab 48:ab", policy{rule: "r", keep: "daily=1,monthly=2"}, "a@2 b@2"},
 		{"copies of another rule", "1:ab 2:ab", policy{rule: "new", keep: "hourly=1"}, ""},
 	} {
-		old, err := storeOf(c.groups).expiredUnder(map[string]policy{"cluster/a": c.policy, "cluster/b": c.policy})
+		whole, policies := storeOf(c.groups), map[string]policy{"cluster/a": c.policy, "cluster/b": c.policy}
+		old, err := whole.expiredUnder(policies)
+		summary := newGroupSummary()
+		for _, h := range whole.media {
+			summary.add(Listing{media: []history{h}}, policies)
+		}
+		if inParts, _ := whole.expiredAmong(summary, policies); labels(inParts) != labels(old) {
+			t.Errorf("%s: %q expire in parts, and %q at once", c.groups, labels(inParts), labels(old))
+		}
 		if err != nil || labels(old) != c.want {
 			t.Errorf("%s: expired %q, want %q; %v", c.name, labels(old), c.want, err)
 		}
@@ -166,7 +174,7 @@ func TestDueRules(t *testing.T) {
 		{name: "a copy is stuck", ago: 13 * time.Hour, job: catalog.RemoteJob{Rule: "r", Scheduled: true, Failures: stuckAfter}, want: true},
 	} {
 		rule := catalog.RemoteRule{Name: "r", Keep: "daily=1", Paused: c.paused, State: catalog.RuleState{Last: now.Add(-c.ago), Partial: c.partial}}
-		st := &catalog.State{RemoteRules: map[string]catalog.RemoteRule{"r": rule}, RemoteJobs: map[string]catalog.RemoteJob{"j": c.job}}
+		st := &catalog.State{RemoteRules: map[string]catalog.RemoteRule{"r": rule}, RemoteJobs: map[string]*catalog.RemoteJob{"j": &c.job}}
 		if got := len(dueRules(st, now)) > 0; got != c.want {
 			t.Errorf("%s: due is %v", c.name, got)
 		}

@@ -114,7 +114,7 @@ func (p *publisher) updateLeases(ctx context.Context, st *catalog.State) error {
 	if err != nil {
 		return err
 	}
-	maps.DeleteFunc(p.leases, func(id string, _ time.Time) bool { return st.RemoteJobs[id].ID == "" })
+	maps.DeleteFunc(p.leases, func(id string, _ time.Time) bool { return st.RemoteJobs[id] == nil })
 	for id, j := range st.RemoteJobs {
 		renewed, seen := p.leases[id]
 		due, update, next := time.Since(renewed) > renewEvery, (*remote.Remote).Lease, time.Now()
@@ -127,7 +127,7 @@ func (p *publisher) updateLeases(ctx context.Context, st *catalog.State) error {
 		if err := p.open(ctx); err != nil {
 			return err
 		}
-		copies, err := p.store.copiesToLease(ctx, j)
+		copies, err := p.store.copiesToLease(ctx, *j)
 		if err != nil {
 			return err
 		}

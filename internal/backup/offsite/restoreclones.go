@@ -111,7 +111,7 @@ func (r *Runner) checkParent(j *job, rec catalog.Medium) error {
 	if j.Parent == "" || rec.Parent != nil {
 		return nil
 	}
-	parent := r.cat.State().RemoteJobs[j.Parent]
+	parent := r.cat.State().RemoteJob(j.Parent)
 	lost := parent.ErrorKind == api.KindName(atoll.ErrCorrupt) || parent.ErrorKind == api.KindName(atoll.ErrNotExist)
 	if resumable(parent) && !lost {
 		return finalError{fmt.Errorf("the restore of its parent %q has failed: %w", parent.Name, atoll.ErrUnavailable)}

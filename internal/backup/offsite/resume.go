@@ -29,7 +29,7 @@ func unfinishedRestores(ctx context.Context, cat *catalog.Catalog, st *catalog.S
 		case j.Active():
 			copies[id] = j.CopyID
 		case j.Error != "" && !j.Cancel:
-			failed, ids = append(failed, j), append(ids, j.Medium)
+			failed, ids = append(failed, *j), append(ids, j.Medium)
 		}
 	}
 	if len(failed) == 0 {
@@ -82,7 +82,7 @@ func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.Remot
 	for id, failed := range cat.State().RemoteJobs {
 		same := failed.Medium == want.Medium && failed.CopyID == want.CopyID && failed.Versions == want.Versions && failed.MarkedOnly == want.MarkedOnly
 		holesOverOtherData := failed.Shared && want.AllowHoles
-		endedForGood := !failed.Active() && !resumable(failed)
+		endedForGood := !failed.Active() && !resumable(*failed)
 		if !same || holesOverOtherData || endedForGood {
 			continue
 		}

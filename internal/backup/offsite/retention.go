@@ -15,6 +15,9 @@ import (
 	"github.com/atollstore/atoll/internal/cluster/settings"
 )
 
+// retentionPart is how many copies a retention pass holds at a time. Each takes a few KiB.
+const retentionPart = 5000
+
 // retentionPass deletes expired copies and frees their space. It applies to the medium of its job, or
 // to all media if the job has none or the medium has copies in groups.
 type retentionPass struct {
@@ -24,6 +27,12 @@ type retentionPass struct {
 	// mayRead allows the pass to read all data of the media that have unnoted damage. Otherwise it
 	// leaves their series alone, since it might keep only a damaged group.
 	mayRead bool
+	// partSize replaces retentionPart unless it is 0.
+	partSize int
+
+	groups  groupSummary
+	unknown []history       // These media may have damage that the pass does not know.
+	damaged map[string]bool // damaged has the IDs of the copies in which the pass has found damage.
 
 	before  *catalog.State   // before precedes the listing, which lacks the notes that were stored later.
 	deleted []string         // deleted has the labels of the copies that the pass has deleted.
@@ -35,6 +44,7 @@ type retentionPass struct {
 // run goes on after the failure of a medium, and returns the first.
 func (p *retentionPass) run(ctx context.Context) error {
 	p.before, p.thinned, p.pruned = p.cat.State(), map[string]bool{}, map[string]error{}
+	p.groups, p.unknown, p.damaged = newGroupSummary(), nil, map[string]bool{}
 	if err := p.thinAll(ctx); err != nil {
 		p.fail(ctx, p.job.Medium, err)
 	}
@@ -42,36 +52,74 @@ func (p *retentionPass) run(ctx context.Context) error {
 	return p.failure
 }
 
+// thinAll reads the store's parts twice: it counts the groups, and then deletes.
 func (p *retentionPass) thinAll(ctx context.Context) error {
-	list, err := p.list(ctx)
+	parts, err := p.list(ctx)
 	if err != nil {
 		return err
 	}
-	old, err := p.expiredBySource(ctx, list)
-	if err != nil {
-		return err
+	var list Listing
+	for _, read := range parts {
+		if list, err = read(ctx); err != nil {
+			return err
+		}
+		p.unknown = append(p.unknown, filter(list.media, func(h history) bool { return !p.learnDamage(ctx, h) })...)
+		p.markDamage(list)
+		p.groups.add(list.readAt(p.cat.Clock().Read()), policiesOf(p.cat.State(), p.job.Remote))
 	}
-	for _, step := range []func(context.Context, []Copy, catalog.RemoteCopy) error{p.thin, p.prune} {
-		for _, h := range list.media {
-			id, state := p.recordOf(h)
-			if err := step(ctx, old[h.source], state); errors.Is(err, atoll.ErrUnreachable) || ctx.Err() != nil {
-				return cmp.Or(err, ctx.Err())
-			} else if err != nil {
-				p.fail(ctx, id, fmt.Errorf("%q: %w", state.Name, err))
+	var thinned []history // Each has one expired copy.
+	for _, read := range parts {
+		if len(parts) > 1 {
+			if list, err = read(ctx); err != nil {
+				return err
 			}
+			p.markDamage(list)
+		}
+		old, err := p.expiredBySource(ctx, list)
+		if err == nil {
+			err = p.forEach(ctx, old, p.thin)
+		}
+		if err != nil {
+			return err
+		}
+		for _, h := range old {
+			thinned = append(thinned, history{source: h.source, copies: []Copy{h.copies[0]}})
 		}
 	}
-	return nil
+	return p.forEach(ctx, thinned, p.prune)
 }
 
-func (p *retentionPass) list(ctx context.Context) (Listing, error) {
+// forEach runs a step for the copies of each medium. It ends only if the store cannot be reached.
+func (p *retentionPass) forEach(ctx context.Context, media []history, step func(context.Context, []Copy, catalog.RemoteCopy) error) error {
+	for _, h := range media {
+		id, state := p.recordOf(h)
+		if err := step(ctx, h.copies, state); errors.Is(err, atoll.ErrUnreachable) || ctx.Err() != nil {
+			return cmp.Or(err, ctx.Err())
+		} else if err != nil {
+			p.fail(ctx, id, fmt.Errorf("%q: %w", state.Name, err))
+		}
+	}
+	return ctx.Err()
+}
+
+// list returns functions that read the media of the pass, some at a time.
+func (p *retentionPass) list(ctx context.Context) (parts []func(context.Context) (Listing, error), _ error) {
 	if p.job.Medium != 0 {
 		list, err := p.store.Listing(ctx, sourceName(p.cat.State().Cluster.ID, p.job.Medium))
 		if err != nil || !slices.ContainsFunc(list.Copies(), func(c Copy) bool { return c.Meta.Member.ID != "" }) {
-			return list, err
+			return append(parts, func(context.Context) (Listing, error) { return list, nil }), err
 		}
 	}
-	return p.store.Listing(ctx, "")
+	stored, err := p.store.ListInParts(ctx, cmp.Or(p.partSize, retentionPart))
+	if err != nil {
+		return nil, fmt.Errorf("list remote %q: %w", p.job.Remote, err)
+	}
+	for _, read := range stored {
+		parts = append(parts, func(ctx context.Context) (Listing, error) {
+			return p.store.listWith(ctx, func(ctx context.Context, _ string) ([]remote.Copy, error) { return read(ctx) }, "")
+		})
+	}
+	return parts, nil
 }
 
 // recordOf returns zero values for a medium of another cluster.
@@ -83,11 +131,10 @@ func (p *retentionPass) recordOf(h history) (atoll.MediumID, catalog.RemoteCopy)
 	return 0, catalog.RemoteCopy{}
 }
 
-// expiredBySource returns the copies that neither retention, unnoted damage nor a restore keeps.
-func (p *retentionPass) expiredBySource(ctx context.Context, list Listing) (map[string][]Copy, error) {
-	unknown := filter(list.media, func(h history) bool { return !p.learnDamage(ctx, h) })
+// expiredBySource returns the media with only those copies that neither retention, unnoted damage nor a restore keeps.
+func (p *retentionPass) expiredBySource(ctx context.Context, list Listing) (media []history, _ error) {
 	now := p.cat.Clock().Read()
-	old, err := list.readAt(now).expiredUnder(policiesOf(p.cat.State(), p.job.Remote))
+	old, err := list.readAt(now).expiredAmong(p.groups, policiesOf(p.cat.State(), p.job.Remote))
 	if err != nil {
 		return nil, err
 	}
@@ -96,24 +143,29 @@ func (p *retentionPass) expiredBySource(ctx context.Context, list Listing) (map[
 		return nil, err
 	}
 	old = append(old, without(aged, old)...)
-	for _, h := range unknown {
+	for _, h := range p.unknown {
 		old = unaffectedBy(h, old)
 	}
 	st := p.cat.State()
 	restores, err := unfinishedRestores(ctx, p.cat, st)
 	needed, bySource := map[string]bool{p.job.CopyID: true}, map[string][]Copy{}
 	for job := range restores {
-		for _, id := range list.neededBy(st.RemoteJobs[job]) {
+		for _, id := range list.neededBy(st.RemoteJob(job)) {
 			needed[id] = true
 		}
 	}
 	for _, c := range filter(old, func(c Copy) bool { return !needed[c.ID] }) {
 		bySource[c.Medium] = append(bySource[c.Medium], c)
 	}
-	return bySource, err
+	for _, h := range list.media {
+		if len(bySource[h.source]) > 0 {
+			media = append(media, history{source: h.source, copies: bySource[h.source]})
+		}
+	}
+	return media, err
 }
 
-// learnDamage marks the copies in h whose damage the store has no note of, and reports whether all are known.
+// learnDamage finds the copies in h whose damage the store has no note of, and reports whether all are known.
 func (p *retentionPass) learnDamage(ctx context.Context, h history) bool {
 	id, state := p.recordOf(h)
 	before := p.before.RemoteCopies[catalog.RemoteCopyKey{Medium: id, Remote: p.job.Remote}]
@@ -129,10 +181,19 @@ func (p *retentionPass) learnDamage(ctx context.Context, h history) bool {
 		p.fail(ctx, id, fmt.Errorf("verify %q: %w", state.Name, err))
 		return false
 	}
-	for i, c := range h.copies {
-		h.copies[i].Damaged = c.Damaged || found[c.ID].damaged
+	for _, c := range h.copies {
+		p.damaged[c.ID] = found[c.ID].damaged
 	}
 	return true
+}
+
+// markDamage enters into a listing what learnDamage has found.
+func (p *retentionPass) markDamage(list Listing) {
+	for _, h := range list.media {
+		for i, c := range h.copies {
+			h.copies[i].Damaged = c.Damaged || p.damaged[c.ID]
+		}
+	}
 }
 
 // thin deletes the expired copies of one medium, unless they are in use.

@@ -45,6 +45,8 @@ type vault struct {
 	objects *fillable
 	store   *Store
 	media   map[string]catalog.Medium
+
+	partSize int // partSize is that of the retention passes.
 }
 
 func newVault(t *testing.T, names ...string) *vault {
@@ -115,7 +117,7 @@ func (v *vault) damageLast(dir string) {
 func (v *vault) retain(name string, mayRead bool, want string) error {
 	v.t.Helper()
 	j := &job{RemoteJob: catalog.RemoteJob{Remote: "vault", Medium: v.media[name].ID}}
-	pass := retentionPass{Runner: v.Runner, store: v.store, job: j, mayRead: mayRead}
+	pass := retentionPass{Runner: v.Runner, store: v.store, job: j, mayRead: mayRead, partSize: v.partSize}
 	failure := pass.run(v.t.Context())
 	if list, err := v.store.Listing(v.t.Context(), ""); err != nil || labels(list.Copies()) != want {
 		v.t.Errorf("copies %q, want %q; %v", labels(list.Copies()), want, err)
@@ -146,7 +148,13 @@ func TestUnnotedDamageOutlastsItsCopy(t *testing.T) {
 }
 
 func TestUnnotedDamageSuspendsItsSeries(t *testing.T) {
+	t.Run("at once", func(t *testing.T) { suspendSeries(t, 0) })
+	t.Run("in parts", func(t *testing.T) { suspendSeries(t, 1) })
+}
+
+func suspendSeries(t *testing.T, partSize int) {
 	v := newVault(t, "a", "b", "c")
+	v.partSize = partSize
 	var id string
 	for i := range uint64(3) {
 		v.add(i+1, "c")
@@ -159,6 +167,24 @@ func TestUnnotedDamageSuspendsItsSeries(t *testing.T) {
 	}
 	v.ok(nil, v.retain("a", false, "a@1 a@2 a@3 b@1 b@2 b@3 c@3"))
 	v.ok(nil, v.retain("", true, "a@2 a@3 b@2 b@3 c@3"))
+}
+
+// A pass that holds one medium at a time still counts whole groups.
+func TestRetentionInParts(t *testing.T) {
+	v := newVault(t, "a", "b", "c")
+	v.partSize = 1
+	var last string
+	for i := range uint64(3) {
+		last = v.add(i+1, "a", "b", "c")
+	}
+	v.ok(nil, v.store.Forget(t.Context(), last))
+	parts, err := v.store.ListInParts(t.Context(), 2)
+	if err != nil || len(parts) != 3 {
+		t.Fatalf("%d parts: %v", len(parts), err)
+	}
+	v.ok(nil, v.retain("a", true, "a@2 a@3 b@2 b@3 c@2"))
+	v.add(4, "a", "b", "c")
+	v.ok(nil, v.retain("a", true, "a@4 b@4 c@4"))
 }
 
 func TestRetentionPassesDamagedMedia(t *testing.T) {

@@ -33,6 +33,10 @@ const (
 	maxPause   = 5 * time.Minute
 	// maxFailures is the number of consecutive failures after which a manually started job is abandoned.
 	maxFailures = 8
+	// Up to fewJobs, a runner looks at all jobs after each change.
+	fewJobs = 64
+	// maxEnding is how many canceled jobs a runner begins to end in one look.
+	maxEnding = 64
 	// maxNotes bounds the notes of a job.
 	maxNotes = 20
 )
@@ -78,6 +82,8 @@ type Runner struct {
 	// Only Run's goroutine uses these.
 	running   map[string]*job
 	throttles map[string]*qos.Throttle // The key is the remote's name.
+	due       []catalog.RemoteJob      // dueJobs has returned these jobs at dueAt, and they have not been started since.
+	dueAt     time.Time
 }
 
 // NewRunner returns a runner that does not run yet.
@@ -150,6 +156,9 @@ func (r *Runner) Run(ctx context.Context) {
 			return
 		case id := <-ended:
 			delete(r.running, id)
+			if len(r.due) == 0 { // Another job may have waited for this one.
+				r.dueAt = time.Time{}
+			}
 		case <-changed:
 		case <-later:
 		}
@@ -183,22 +192,31 @@ func (r *Runner) throttleOf(name string) *qos.Throttle {
 	return r.throttles[name]
 }
 
-// startable returns the jobs that this server should start now.
-func (r *Runner) startable(st *catalog.State) []catalog.RemoteJob {
+// startable returns the jobs that this server should start now. Every job changes the state several times, so
+// many jobs are sorted only once in lookEvery.
+func (r *Runner) startable(st *catalog.State) (start []catalog.RemoteJob) {
 	session, free := r.opts.Session(), r.slots-len(r.running)
 	if !session.Valid() || st.Restored != nil {
 		return nil
 	}
-	return slices.DeleteFunc(dueJobs(st, session.ID(), r.cat.Clock().Now()), func(j catalog.RemoteJob) bool {
-		if r.running[j.ID] != nil {
-			return true
+	if len(st.RemoteJobs) <= fewJobs || time.Since(r.dueAt) >= lookEvery {
+		r.due, r.dueAt = nil, time.Now()
+		for _, j := range dueJobs(st, session.ID(), r.cat.Clock().Now()) {
+			switch {
+			case r.running[j.ID] != nil:
+			case j.Cancel && len(start) < maxEnding: // A canceled job only has to be ended, and needs no slot.
+				start = append(start, j)
+			default:
+				r.due = append(r.due, j)
+			}
 		}
-		if j.Cancel { // A canceled job only has to be ended, and needs no slot.
-			return false
+	}
+	for ; free > 0 && len(r.due) > 0; r.due = r.due[1:] {
+		if j, is := st.RemoteJobs[r.due[0].ID]; is && j.Active() && j.Process == r.due[0].Process && j.Failures == r.due[0].Failures {
+			start, free = append(start, *j), free-1
 		}
-		free--
-		return free < 0
-	})
+	}
+	return start
 }
 
 // dueJobs returns the jobs that a process may start, the oldest first: its own, and those without
@@ -209,7 +227,7 @@ func dueJobs(st *catalog.State, me atoll.UUID, now time.Time) []catalog.RemoteJo
 	var jobs []catalog.RemoteJob
 	for _, j := range st.RemoteJobs {
 		if j.Active() {
-			jobs = append(jobs, j)
+			jobs = append(jobs, *j)
 		}
 	}
 	slices.SortFunc(jobs, func(a, b catalog.RemoteJob) int { return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID)) })

@@ -12,7 +12,7 @@ import (
 
 func TestDueJobs(t *testing.T) {
 	me, other, dead := atoll.UUID{1}, atoll.UUID{2}, atoll.UUID{3}
-	st := &catalog.State{Processes: map[atoll.UUID]catalog.Process{me: {}, other: {}}, RemoteJobs: map[string]catalog.RemoteJob{}}
+	st := &catalog.State{Processes: map[atoll.UUID]catalog.Process{me: {}, other: {}}, RemoteJobs: map[string]*catalog.RemoteJob{}}
 	for i, j := range []catalog.RemoteJob{
 		{ID: "ended", Kind: catalog.JobCopy, Medium: 1, Ended: monday},
 		{ID: "mine", Kind: catalog.JobCopy, Medium: 1, Process: me},
@@ -33,7 +33,7 @@ func TestDueJobs(t *testing.T) {
 		{ID: "clock-was-ahead", Kind: catalog.JobVerify, NotBefore: monday.Add(time.Hour)},
 	} {
 		j.Created = monday.Add(time.Duration(i))
-		st.RemoteJobs[j.ID] = j
+		st.RemoteJobs[j.ID] = &j
 	}
 	var ids []string
 	for _, j := range dueJobs(st, me, monday) {

@@ -21,8 +21,9 @@ const (
 	leadEvery = time.Second
 	// assignEvery is how often the leader compares the rules with the names of all media.
 	assignEvery = 15 * time.Second
-	// ruleLimit bounds the time in which a rule's versions are made and its jobs added.
-	ruleLimit = 30 * time.Minute
+	// ruleLimit bounds the time in which a rule's versions are made and its jobs added. It allows a second
+	// for each of the most media that a rule can have.
+	ruleLimit = 30*time.Minute + catalog.MaxRemoteCopies*time.Second
 	// A rule that has missed a medium runs again after this fraction of its interval, at least after a minute.
 	retriesPerInterval = 24
 	// Each retry doubles that pause. After maxRetries it exceeds the interval.
@@ -93,7 +94,7 @@ func (r *Runner) startScheduled(ctx context.Context) error {
 	copying := copyingNow(st, func(catalog.RemoteJob) bool { return true })
 	running := map[[2]string]string{} // This maps a remote and a series to a group.
 	for _, j := range st.RemoteJobs {
-		if holdsUp(j) {
+		if holdsUp(*j) {
 			running[[2]string{j.Remote, j.Group.Series}] = j.Group.ID
 		}
 	}
@@ -141,7 +142,7 @@ func rulesBehind(st *catalog.State) (joined, missed map[string]bool) {
 func dueRules(st *catalog.State, now time.Time) []catalog.RemoteRule {
 	busy := map[string]bool{}
 	for _, j := range st.RemoteJobs {
-		busy[j.Rule] = busy[j.Rule] || holdsUp(j)
+		busy[j.Rule] = busy[j.Rule] || holdsUp(*j)
 	}
 	joined, missed := rulesBehind(st)
 	return filter(st.RulesFor(""), func(rule catalog.RemoteRule) bool {
@@ -263,7 +264,7 @@ func (r *Runner) startMember(ctx context.Context, rule catalog.RemoteRule, group
 func copyingNow(st *catalog.State, counts func(catalog.RemoteJob) bool) map[catalog.RemoteCopyKey]bool {
 	copying := map[catalog.RemoteCopyKey]bool{}
 	for _, j := range st.RemoteJobs {
-		if j.Kind == catalog.JobCopy && j.Active() && counts(j) {
+		if j.Kind == catalog.JobCopy && j.Active() && counts(*j) {
 			copying[catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}] = true
 		}
 	}

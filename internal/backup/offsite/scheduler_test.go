@@ -44,7 +44,7 @@ func TestLeadStartsRulesAndSchedules(t *testing.T) {
 		finish := func(name string) {
 			for _, j := range v.cat.State().RemoteJobs {
 				if j.Name == name {
-					v.ok(v.update(ctx, j, func(j *catalog.RemoteJob) { j.Ended = time.Now() }))
+					v.ok(v.update(ctx, *j, func(j *catalog.RemoteJob) { j.Ended = time.Now() }))
 				}
 			}
 		}

@@ -82,8 +82,8 @@ func (s *site) await(started *atollv1.RemoteTasks, err error) (notes, failures s
 	s.t.Helper()
 	s.ok(nil, err)
 	for _, task := range started.Tasks {
-		clienttest.Eventually(s.t, task.What, func() bool { return !s.cat.State().RemoteJobs[task.Id].Active() })
-		j := s.cat.State().RemoteJobs[task.Id]
+		clienttest.Eventually(s.t, task.What, func() bool { return !s.cat.State().RemoteJob(task.Id).Active() })
+		j := s.cat.State().RemoteJob(task.Id)
 		notes, failures, bytes = notes+strings.Join(j.Notes, "; "), failures+j.Error, bytes+j.Bytes
 	}
 	return notes, failures, bytes

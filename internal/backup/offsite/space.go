@@ -36,7 +36,7 @@ func (s *Store) sourcesInProgress(st *catalog.State) map[string]bool {
 	sources := map[string]bool{}
 	for _, j := range st.RemoteJobs {
 		if j.Kind == catalog.JobCopy && j.Remote == s.name && j.Active() {
-			maps.Copy(sources, sourcesOfJob(st, j))
+			maps.Copy(sources, sourcesOfJob(st, *j))
 		}
 	}
 	return sources
@@ -84,7 +84,7 @@ func (r *Runner) afterFull(ctx context.Context, store *Store, j *job, failure er
 func (r *Runner) freeSpace(ctx context.Context, store *Store, j *job) error {
 	st := r.cat.State()
 	own, copying := sourceName(st.Cluster.ID, j.Medium), store.sourcesInProgress(st)
-	sent := sourcesOfJob(st, st.RemoteJobs[j.ID])
+	sent := sourcesOfJob(st, st.RemoteJob(j.ID))
 	sources, err := store.abandonIf(ctx, func(source string) bool {
 		orphaned := clusterOf(source) == clusterOf(own) && !copying[source]
 		return source == own || sent[source] || orphaned

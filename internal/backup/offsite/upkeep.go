@@ -48,7 +48,7 @@ func (r *Runner) forgetJobs(ctx context.Context, st *catalog.State, now time.Tim
 		keep = keepBriefly
 	}
 	for id, j := range st.RemoteJobs {
-		if resumable(j) && unfinished[id] != "" {
+		if resumable(*j) && unfinished[id] != "" {
 			continue
 		}
 		routine := j.Scheduled && j.Error == ""

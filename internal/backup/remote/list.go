@@ -20,12 +20,44 @@ func (r *Remote) List(ctx context.Context, medium string) ([]Copy, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list copies: %w", err)
 	}
+	return describeVisible(stored, damaged), nil
+}
+
+func describeVisible(stored []storedCopy, damaged markers) []Copy {
 	stored = slices.DeleteFunc(stored, storedCopy.hidden)
 	copies := make([]Copy, len(stored))
 	for i, c := range stored {
 		copies[i] = c.describe(damaged)
 	}
-	return copies, nil
+	return copies
+}
+
+// ListInParts is List of all media for a caller that cannot hold them at once. Each function reads about size copies,
+// with all of each medium's. It may be called again, and never returns a copy that was stored later.
+func (r *Remote) ListInParts(ctx context.Context, size int) (parts []func(context.Context) ([]Copy, error), _ error) {
+	refs, err := r.listCopies(ctx, refsPrefix)
+	if err != nil {
+		return nil, fmt.Errorf("list copies: %w", err)
+	}
+	damaged, err := r.listMarkers(ctx, damagePrefix)
+	if err != nil {
+		return nil, fmt.Errorf("list copies: %w", err)
+	}
+	for len(refs) > 0 {
+		n := min(size, len(refs))
+		for n < len(refs) && refs[n].id.member() == refs[n-1].id.member() {
+			n++
+		}
+		part := refs[:n]
+		refs, parts = refs[n:], append(parts, func(ctx context.Context) ([]Copy, error) {
+			stored, err := r.readCopies(ctx, part)
+			if err != nil {
+				return nil, fmt.Errorf("list copies: %w", err)
+			}
+			return describeVisible(stored, damaged), nil
+		})
+	}
+	return parts, nil
 }
 
 // IDPrefix returns the MediumKey of a medium that is not a clone.

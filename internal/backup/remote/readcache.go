@@ -9,10 +9,12 @@ import (
 )
 
 const (
-	// minReadCache is what a Reader keeps however short memory is: an index block and a few frames.
-	minReadCache = 4 << 20
+	// MinReadCache is what a Reader keeps however short memory is: an index block and a few frames.
+	MinReadCache = 4 << 20
 	// maxLoads bounds the concurrent requests of a Reader, and so their buffers.
 	maxLoads = 8
+	// loadBytes allows for a frame as it is stored and as it is decoded.
+	loadBytes = 2 * framePages * PageSize
 	// entryBytes and extentBytes estimate the memory of a cache entry and of a decoded extent.
 	entryBytes  = 2 << 10
 	extentBytes = 48
@@ -20,6 +22,7 @@ const (
 
 // readCache keeps what a Reader has used most recently. Its values are immutable.
 type readCache struct {
+	share  *budget.Share
 	memory *budget.Part
 	loads  chan struct{} // loads holds a token for each running load.
 
@@ -36,9 +39,9 @@ type cacheEntry struct {
 
 func newReadCache(share *budget.Share) *readCache {
 	if share == nil {
-		share = budget.NewCacheShare(budget.Copies, minReadCache)
+		share = budget.NewCacheShare(budget.Copies, MinReadCache)
 	}
-	c := &readCache{loads: make(chan struct{}, maxLoads), entries: map[any]*list.Element{}, loading: map[any]chan struct{}{}}
+	c := &readCache{share: share, loads: make(chan struct{}, maxLoads), entries: map[any]*list.Element{}, loading: map[any]chan struct{}{}}
 	c.memory = share.Join(c.trim)
 	return c
 }
@@ -67,7 +70,10 @@ func cached[T any](ctx context.Context, c *readCache, key any, load func() (T, i
 	case <-ctx.Done():
 		return none, ctx.Err()
 	}
+	buffers := c.share.Claim()
+	buffers.Set(loadBytes) // The caches give way.
 	value, bytes, err := load()
+	buffers.Release()
 	if err == nil {
 		c.put(key, value, bytes)
 	}
@@ -112,7 +118,7 @@ func (c *readCache) put(key, value any, bytes int) {
 func (c *readCache) trim() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for c.memory.Used() > max(c.memory.Limit(), minReadCache) {
+	for c.memory.Used() > max(c.memory.Limit(), MinReadCache) {
 		c.remove(c.order.Back())
 	}
 }

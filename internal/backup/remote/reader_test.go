@@ -108,14 +108,14 @@ func TestReaderReportsDamageAndOutages(t *testing.T) {
 }
 
 func TestReaderKeepsToItsShare(t *testing.T) {
-	r, v, share := create(t, newMemory(), nil), firstVersion(3*minReadCache/PageSize), budget.NewCacheShare(budget.Copies, 2*minReadCache)
+	r, v, share := create(t, newMemory(), nil), firstVersion(3*MinReadCache/PageSize), budget.NewCacheShare(budget.Copies, 2*MinReadCache)
 	reader := must(r.NewReader(t.Context(), copyOf(t, r, v).ID, share))(t)
 	check(t, readChecked(t, reader, v, 0, v.pages))
 	full := share.Used()
 	share.Resize(0)
 	shrunk := share.Used()
 	reader.Close()
-	if full <= minReadCache || full > 2*minReadCache || shrunk > minReadCache || share.Used() != 0 {
+	if full <= MinReadCache || full > 2*MinReadCache || shrunk > MinReadCache || share.Used() != 0 {
 		t.Errorf("the cache held %d bytes, %d when shrunk and %d when closed", full, shrunk, share.Used())
 	}
 }

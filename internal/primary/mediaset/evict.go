@@ -29,7 +29,7 @@ func (v *Set) OnMemoryShort(release func()) {
 func (v *Set) evict(ctx context.Context) {
 	var last *Handle
 	for range maxEvictions {
-		last = cmp.Or(v.evictOne(), last)
+		last = cmp.Or(v.evictAmong(v.evictionCandidates()), last)
 	}
 	v.mu.Lock()
 	behind := len(v.mu.ending) > maxParallelCloses
@@ -44,9 +44,8 @@ func (v *Set) evict(ctx context.Context) {
 	}
 }
 
-// evictOne begins to close a medium and returns it, or nil. Media with background work come last.
-func (v *Set) evictOne() *Handle {
-	candidates := v.evictionCandidates()
+// evictAmong begins to close a medium and returns it, or nil. Media with background work come last.
+func (v *Set) evictAmong(candidates []*Handle) *Handle {
 	for _, working := range []bool{false, true} {
 		for _, o := range candidates {
 			if o.reorganizing() == working && !o.mustStayOpen() && v.removeUnused(o) {
@@ -58,29 +57,42 @@ func (v *Set) evictOne() *Handle {
 	return nil
 }
 
-// evictionCandidates returns the media that may close, the least recently used first, or none if memory
+// evictionCandidates returns the media that may close, in the order of idleMedia, or none if memory
 // suffices. If too few are without users, it asks the gateways to release some for the next call.
-func (v *Set) evictionCandidates() (idle []*Handle) {
+func (v *Set) evictionCandidates() []*Handle {
 	limit, short := v.opts.Memory.MaxMedia(), v.opts.Memory.Short()
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if len(v.mu.open) <= limit && !short {
 		return nil
 	}
-	for _, o := range v.mu.open {
-		if o.refs == 0 && o.usable() && o.Import() == nil {
-			idle = append(idle, o)
-		}
-	}
-	kept := limit / idleFraction
+	idle, kept := v.idleMedia(), limit/idleFraction
 	if len(idle) <= kept {
 		for _, release := range v.mu.short {
 			release()
 		}
 		return nil
 	}
-	slices.SortFunc(idle, func(a, b *Handle) int { return cmp.Or(a.idle.Compare(b.idle), cmp.Compare(a.id, b.id)) })
 	return idle[:len(idle)-kept]
+}
+
+// idleMedia returns the media without users: those that were only visited, and then the others, each with the
+// least recently used first. v.mu is held.
+func (v *Set) idleMedia() []*Handle {
+	var visited, acquired []*Handle
+	for _, o := range v.mu.open {
+		switch {
+		case o.refs > 0 || !o.usable() || o.Import() != nil:
+		case o.acquired:
+			acquired = append(acquired, o)
+		default:
+			visited = append(visited, o)
+		}
+	}
+	byUse := func(a, b *Handle) int { return cmp.Or(a.idle.Compare(b.idle), cmp.Compare(a.id, b.id)) }
+	slices.SortFunc(visited, byUse)
+	slices.SortFunc(acquired, byUse)
+	return append(visited, acquired...)
 }
 
 // removeUnused takes a medium out of the set, unless it has got a user or has left meanwhile.

@@ -30,6 +30,11 @@ const (
 
 // Acquire opens a volume, or shares the open one. The caller releases it with Release.
 func (v *Set) Acquire(ctx context.Context, rec catalog.Medium) (*Handle, error) {
+	return v.acquireFor(ctx, rec, true)
+}
+
+// acquireFor is Acquire for a client, or else for a visit.
+func (v *Set) acquireFor(ctx context.Context, rec catalog.Medium, client bool) (*Handle, error) {
 	for {
 		v.mu.Lock()
 		if v.mu.closed {
@@ -49,7 +54,7 @@ func (v *Set) Acquire(ctx context.Context, rec catalog.Medium) (*Handle, error) 
 		if o == nil {
 			o = v.startLoading(rec)
 		}
-		o.refs++
+		o.refs, o.users, o.acquired = o.refs+1, o.users+1, o.acquired || client
 		v.mu.Unlock()
 		select {
 		case <-o.ready:

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/budget"
@@ -80,6 +81,7 @@ type Set struct {
 	files     *fs.Memory
 	sweep     time.Duration // sweep is the time between attempts to complete short replicas.
 	wg        sync.WaitGroup
+	groups    *semaphore.Weighted // groups counts the media that are open only for snapshots of several.
 
 	opening context.Context // opening ends when the set closes.
 	closing context.Context // closing ends at least StopTimeout later.
@@ -113,6 +115,7 @@ func New(o Options) *Set {
 	v := &Set{opts: o, cache: volume.CacheFrom(o.Memory), databases: db.MemoryFrom(o.Memory), sweep: 10 * time.Second}
 	v.cat, v.nodes, v.session, v.note, v.stopping, v.log = o.Catalog, o.Nodes, o.Session, o.Note, o.Stopping, o.Log
 	v.volumeMetrics = volume.NewMetrics(o.Registry)
+	v.groups = semaphore.NewWeighted(int64(o.Memory.MaxMedia()))
 	v.files = fs.MemoryFrom(o.Memory)
 	v.tables = medium.NewCache()
 	o.Memory.Share(budget.SegmentTables).SetCache(v.tables)

@@ -63,7 +63,7 @@ func (b *Backend) gone(ctx context.Context, id atoll.MediumID) (catalog.Medium, 
 
 // Check does what CheckVolume wants of a medium that is this server's.
 func (b *Backend) Check(ctx context.Context, rec catalog.Medium, readAll bool) (*atollv1.CheckVolumeResponse, error) {
-	o, err := b.volumes.Acquire(ctx, rec)
+	o, err := b.volumes.Visit(ctx, rec)
 	if err != nil {
 		return nil, err
 	}

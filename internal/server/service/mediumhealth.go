@@ -44,7 +44,7 @@ func (b *Backend) mediumHealthHere(ctx context.Context, rec catalog.Medium, _ *a
 	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 	defer cancel()
 	out := &atollv1.GetMediumHealthResponse{Redundancy: rec.Policy.Redundancy()}
-	o, err := b.volumes.Acquire(ctx, rec)
+	o, err := b.volumes.Visit(ctx, rec)
 	if err == nil {
 		defer o.Release()
 		err = cmp.Or(o.Medium().Err(), o.Slot().Err())

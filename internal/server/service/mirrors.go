@@ -24,7 +24,7 @@ func (b *Backend) PolicyFor(redundancy string) (catalog.Policy, error) {
 
 // useVersions is use for an fn that leaves the working state alone, which a mirror allows too.
 func (b *Backend) useVersions(ctx context.Context, rec catalog.Medium, fn func(*mediaset.Handle) error) error {
-	o, err := b.volumes.Acquire(ctx, rec)
+	o, err := b.volumes.Visit(ctx, rec)
 	if err != nil {
 		return err
 	}

@@ -91,8 +91,9 @@ func (b *Backend) CopyToRemote(ctx context.Context, q *atollv1.CopyToRemoteReque
 		return nil, err
 	}
 	jobs := make([]catalog.RemoteJob, len(q.Media))
-	var unversioned []string
-	var made *atollv1.CreateVersionResponse
+	var unversioned []catalog.Medium
+	var made []*atollv1.Version
+	position := map[atoll.MediumID]int{} // position indexes unversioned.
 	st, current := b.cat.State(), map[int]bool{}
 	for i, text := range q.Media {
 		rec, version, err := b.findVersionNumber(ctx, text)
@@ -105,24 +106,24 @@ func (b *Backend) CopyToRemote(ctx context.Context, q *atollv1.CopyToRemoteReque
 		}
 		jobs[i] = catalog.RemoteJob{Kind: catalog.JobCopy, Remote: q.Remote, Medium: rec.ID, Name: rec.Name, Version: version, Rate: q.Rate}
 		if version == 0 {
-			unversioned = append(unversioned, rec.Name)
+			if _, twice := position[rec.ID]; twice {
+				return nil, fmt.Errorf("%q is named twice: %w", rec.Name, atoll.ErrInvalid)
+			}
+			position[rec.ID], unversioned = len(unversioned), append(unversioned, rec)
 		}
 	}
 	if len(unversioned) > 0 {
 		var err error
-		made, err = b.CreateVersion(ctx, &atollv1.CreateVersionRequest{
-			Media: unversioned, Memo: "for remote " + q.Remote, Properties: map[string]string{offsite.PropMadeFor: q.Remote},
-		})
-		if err != nil {
+		if made, err = b.snapshotForRemote(ctx, unversioned, q.Remote); err != nil {
 			return nil, err
 		}
 		for i := range jobs {
 			if jobs[i].Version == 0 {
-				jobs[i].Version = made.Versions[slices.Index(unversioned, jobs[i].Name)].Number
+				jobs[i].Version = made[position[jobs[i].Medium]].Number
 			}
 		}
 	}
-	joinSeries(st, jobs, current, made.GetVersions())
+	joinSeries(st, jobs, current, made)
 	return b.startJobs(ctx, jobs...)
 }
 
@@ -328,14 +329,15 @@ func (b *Backend) PruneRemote(ctx context.Context, q *atollv1.PruneRemoteRequest
 		return nil, err
 	}
 	var ids, labels []string
+	chosen := map[string]bool{}
 	for _, spec := range q.Copies {
 		copies, err := list.ToForget(spec)
 		if err != nil {
 			return nil, err
 		}
 		for _, c := range copies {
-			if !slices.Contains(ids, c.ID) {
-				ids, labels = append(ids, c.ID), append(labels, c.Label())
+			if !chosen[c.ID] {
+				ids, labels, chosen[c.ID] = append(ids, c.ID), append(labels, c.Label()), true
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -36,7 +37,7 @@ func (b *Backend) wantTogether(ctx context.Context, remote string, names []strin
 		if len(media) < 2 {
 			continue
 		}
-		versions, err := b.snapshot(ctx, media, "for remote "+remote, map[string]string{offsite.PropMadeFor: remote})
+		versions, err := b.snapshotForRemote(ctx, media, remote)
 		if err != nil {
 			return err
 		}
@@ -49,6 +50,16 @@ func (b *Backend) wantTogether(ctx context.Context, remote string, names []strin
 		}
 	}
 	return nil
+}
+
+// snapshotForRemote makes a version of each medium, however many they are, or fails. The next copy deletes leftovers.
+func (b *Backend) snapshotForRemote(ctx context.Context, media []catalog.Medium, remote string) ([]*atollv1.Version, error) {
+	memo, props := "for remote "+remote, map[string]string{offsite.PropMadeFor: remote}
+	if len(media) <= b.volumes.MaxVisited() {
+		return b.snapshot(ctx, media, memo, props)
+	}
+	versions, errs := b.snapshotMany(ctx, media, memo, props)
+	return versions, cmp.Or(errs...)
 }
 
 // joinSeries marks the copies by command of media that have a rule or a remote schedule, so that a

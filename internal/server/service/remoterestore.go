@@ -141,11 +141,11 @@ func (b *Backend) newChooser(ctx context.Context, store *offsite.Store, q *atoll
 }
 
 // unfinishedRestores returns the restores among jobs that run or have failed, by their media's present names.
-func (b *Backend) unfinishedRestores(ctx context.Context, jobs map[string]catalog.RemoteJob) (map[string]offsite.EarlierRestore, error) {
+func (b *Backend) unfinishedRestores(ctx context.Context, jobs map[string]*catalog.RemoteJob) (map[string]offsite.EarlierRestore, error) {
 	byMedium := map[atoll.MediumID]catalog.RemoteJob{}
 	for _, j := range jobs {
 		if j.Kind == catalog.JobRestore && (j.Active() || j.Error != "") {
-			byMedium[j.Medium] = j
+			byMedium[j.Medium] = *j
 		}
 	}
 	records, err := b.cat.MediaOf(ctx, slices.Collect(maps.Keys(byMedium)))
@@ -188,7 +188,7 @@ func (b *Backend) planRestore(ctx context.Context, store *offsite.Store, q *atol
 }
 
 // abandonedRestore reports whether a medium is incomplete and none of jobs fills it.
-func abandonedRestore(rec catalog.Medium, jobs map[string]catalog.RemoteJob) bool {
+func abandonedRestore(rec catalog.Medium, jobs map[string]*catalog.RemoteJob) bool {
 	if settings.Incomplete.Of(rec) == "" || settings.Mirror.Of(rec) != "" {
 		return false
 	}

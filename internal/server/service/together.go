@@ -19,6 +19,14 @@ const parallelProbes = 16
 // version or an error for each medium. If media work alone but not together, their versions are of
 // different instants and have no group.
 func (b *Backend) SnapshotAvailable(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error) {
+	if len(media) > b.volumes.MaxVisited() {
+		return b.snapshotMany(ctx, media, memo, props)
+	}
+	return b.snapshotOpen(ctx, media, memo, props)
+}
+
+// snapshotOpen is SnapshotAvailable for media that can all be open at once.
+func (b *Backend) snapshotOpen(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error) {
 	take := func(media ...catalog.Medium) ([]*atollv1.Version, error) { return b.snapshot(ctx, media, memo, props) }
 	return snapshotAvailable(media, take, func(probes []*atollv1.Version) {
 		_ = b.unmake(ctx, probes) // A leftover is deleted later, like the other versions with these properties.

@@ -148,7 +148,7 @@ func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 		if n := b.opts.Exports.CountClients(ctx, rec.Name); n > 0 {
 			return nil, api.WithHint(fmt.Errorf("%s has %d NBD connections: %w", naming.Called(rec), n, atoll.ErrBusy), "disconnect its clients first")
 		}
-		o, err := b.volumes.Acquire(ctx, rec) // Only an open medium reports its size.
+		o, err := b.volumes.Visit(ctx, rec) // Only an open medium reports its size.
 		if err == nil {
 			out.Bytes = b.describe(rec).GetLogBytes()
 			o.Release()

@@ -50,7 +50,7 @@ func versionProps(rec catalog.Medium, given map[string]string) map[string]string
 // use opens a volume that this server may deal with and hands it to fn, unless an
 // import to it is under way.
 func (b *Backend) use(ctx context.Context, rec catalog.Medium, fn func(*mediaset.Handle) error) error {
-	o, err := b.volumes.Acquire(ctx, rec)
+	o, err := b.volumes.Visit(ctx, rec)
 	if err != nil {
 		return err
 	}
@@ -114,14 +114,16 @@ func (b *Backend) CreateVersion(ctx context.Context, r *atollv1.CreateVersionReq
 		}
 	}
 	recs := make([]catalog.Medium, len(r.Media))
+	named := map[atoll.MediumID]bool{}
 	for i, name := range r.Media {
 		var err error
 		if recs[i], err = naming.Find(ctx, b.cat, name); err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(recs[:i], func(m catalog.Medium) bool { return m.ID == recs[i].ID }) {
+		if named[recs[i].ID] {
 			return nil, fmt.Errorf("%q is named twice: %w", name, atoll.ErrInvalid)
 		}
+		named[recs[i].ID] = true
 	}
 	parts, err := b.partition(ctx, recs)
 	if err != nil {
@@ -172,28 +174,40 @@ func (b *Backend) awaitReadable(ctx context.Context, recs []catalog.Medium) erro
 // all are.
 func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *atollv1.CreateVersionRequest, group string, hold func(context.Context) error) (*atollv1.CreateVersionResponse, error) {
 	defer b.opts.Stats.Timed(recs[0].Kind, "backup")()
-	props := map[string]string{}
-	maps.Copy(props, r.Properties)
 	if group == "" && len(recs) > 1 {
 		group = mediaset.NewID()
 	}
-	if group != "" {
-		props[propGroup] = group
+	release, err := b.volumes.AdmitGroup(ctx, recs)
+	if err != nil {
+		return nil, err
 	}
+	defer release()
 	var open []*mediaset.Handle
 	defer func() {
 		for _, o := range open {
 			o.Release()
 		}
 	}()
-	opts := make([]volume.BackupOptions, len(recs))
-	for i, rec := range recs {
-		o, err := b.volumes.Acquire(ctx, rec)
+	for _, rec := range recs {
+		o, err := b.volumes.Visit(ctx, rec)
 		if err != nil {
 			return nil, err
 		}
 		open = append(open, o)
-		if err := o.Admit(""); err != nil {
+	}
+	return backUp(ctx, open, recs, r, group, hold)
+}
+
+// backUp is createVersions for media that the caller has opened.
+func backUp(ctx context.Context, open []*mediaset.Handle, recs []catalog.Medium, r *atollv1.CreateVersionRequest, group string, hold func(context.Context) error) (*atollv1.CreateVersionResponse, error) {
+	props := map[string]string{}
+	maps.Copy(props, r.Properties)
+	if group != "" {
+		props[propGroup] = group
+	}
+	opts := make([]volume.BackupOptions, len(recs))
+	for i, rec := range recs {
+		if err := open[i].Admit(""); err != nil {
 			return nil, err
 		}
 		opts[i] = volume.BackupOptions{Name: r.Name, Memo: r.Memo, Protected: r.Protected, Props: versionProps(rec, props)}
@@ -231,7 +245,7 @@ func (b *Backend) findWithVersions(ctx context.Context, name string, r *atollv1.
 
 // listVersionsHere is ListVersions at the primary.
 func (b *Backend) listVersionsHere(ctx context.Context, rec catalog.Medium, r *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error) {
-	o, err := b.volumes.Acquire(ctx, rec)
+	o, err := b.volumes.Visit(ctx, rec)
 	if mediaset.Unopenable(err) && !r.Exact {
 		return b.listUnopenable(ctx, rec, r, err)
 	}

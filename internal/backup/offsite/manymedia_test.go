@@ -1,0 +1,174 @@
+package offsite_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/backup/offsite"
+	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/retry"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/virtualtest"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
+)
+
+// withSmallSite runs a test with a server that keeps 16 visited media open, and has so many closed volumes.
+func withSmallSite(t *testing.T, volumes int, body func(t *testing.T, s *site, names []string)) {
+	tiertest.Standard(t)
+	virtualtest.Run(t, func(t *testing.T) {
+		s := newSite(t, t.TempDir(), "--memory=320M")
+		names := make([]string, volumes)
+		for i := range names {
+			names[i] = fmt.Sprintf("v%03d", i)
+			s.create(names[i], 8192)
+		}
+		body(t, s, names)
+	})
+}
+
+// mostOpen returns how many media were open at most while fn ran.
+func (s *site) mostOpen(fn func()) (most int) {
+	done := make(chan struct{})
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for range retry.Every(s.t.Context(), 5*time.Millisecond) {
+			most = max(most, len(s.Media().Handles()))
+			select {
+			case <-done:
+				return
+			default:
+			}
+		}
+	})
+	fn()
+	close(done)
+	watcher.Wait()
+	return most
+}
+
+// awaitRun waits until the rule "all" has copied a version of each medium that is newer than a time.
+func (s *site) awaitRun(after time.Time) {
+	clienttest.Eventually(s.t, "the rule's copies", func() bool {
+		st := s.cat.State()
+		for _, c := range st.RemoteCopies {
+			if c.Last.Time.Before(after) {
+				return false
+			}
+		}
+		return len(st.RemoteCopies) > 0 && len(st.RemoteJobs) == 0
+	})
+	if failure := s.cat.State().RemoteRules["all"].State.Error; failure != "" {
+		s.t.Fatal(failure)
+	}
+}
+
+func (s *site) splitEvents() (texts []string) {
+	time.Sleep(time.Second) // Events are recorded in the background.
+	events, _, err := s.cat.Events(s.t.Context(), "")
+	s.ok(nil, err)
+	for _, e := range events {
+		if strings.Contains(e.Text, " split: ") {
+			texts = append(texts, e.Text)
+		}
+	}
+	return texts
+}
+
+func TestRuleOverManyMedia(t *testing.T) {
+	withSmallSite(t, 40, func(t *testing.T, s *site, names []string) {
+		_, release := clienttest.Hold(t, s, names[0])
+		defer release()
+		s.write(names[1], 0, 4096)
+		first := s.sum(names[1])
+		clienttest.CloseUnused(t, s, s.record(names[1]).ID)
+		begun := time.Now()
+		most := s.mostOpen(func() {
+			s.ok(s.api.Remotes.SetRemoteRule(t.Context(), &atollv1.SetRemoteRuleRequest{Name: "all", Remote: "vault", All: true, Keep: "daily=2"}))
+			s.awaitRun(begun)
+		})
+		head, err := s.cat.Head(t.Context(), s.record(names[2]).ID)
+		if most > 6 || head.Epoch != 1 {
+			t.Errorf("the first run had %d media open, and opened one %d times: %v", most, head.Epoch, err)
+		}
+
+		between := time.Now()
+		s.write(names[1], 0, 4096)
+		most = s.mostOpen(func() {
+			s.ok(s.api.Remotes.UpdateRemoteRule(t.Context(), &atollv1.UpdateRemoteRuleRequest{Name: "all", Run: true}))
+			s.awaitRun(between)
+		})
+		if split := s.splitEvents(); most > s.Media().MaxVisited()+6 || len(split) > 0 {
+			t.Errorf("the second run had %d media open; events: %q", most, split)
+		}
+
+		fresh := newSite(t, s.store)
+		fresh.finish(fresh.api.Remotes.RestoreFromRemote(t.Context(), &atollv1.RestoreFromRemoteRequest{Remote: "vault", Copies: names[:3], At: timestamppb.New(between)}))
+		if fresh.sum(names[1]) != first {
+			t.Error("the restore has not taken the first group")
+		}
+	})
+}
+
+// A medium that changes after its version takes another. If that keeps happening, the snapshot is split.
+func TestLargeSnapshotFollowsChanges(t *testing.T) {
+	if !virtualtest.Available() {
+		t.Skip("the changes are timed by the virtual clock")
+	}
+	t.Run("one instant", func(t *testing.T) { changeDuringSnapshot(t, 3, false) })
+	t.Run("split", func(t *testing.T) { changeDuringSnapshot(t, 4, true) })
+}
+
+// changeDuringSnapshot changes media one after another, each while the snapshot waits to open the one before.
+func changeDuringSnapshot(t *testing.T, changes int, split bool) {
+	withSmallSite(t, 20, func(t *testing.T, s *site, names []string) {
+		var media []catalog.Medium
+		for _, name := range names {
+			media = append(media, s.record(name))
+		}
+		resume := s.Media().DelayOpening(media[len(media)-1].ID)
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			for _, rec := range media[:changes] {
+				time.Sleep(3 * time.Second)
+				s.write(rec.Name, 0, 4096)
+				clienttest.CloseUnused(t, s, rec.ID)
+				next := s.Media().DelayOpening(rec.ID)
+				resume()
+				resume = next
+			}
+			time.Sleep(3 * time.Second)
+			resume()
+		})
+		versions, errs := s.Control().(offsite.Control).SnapshotAvailable(t.Context(), media, "for a test", nil)
+		writer.Wait()
+		s.ok(nil, errors.Join(errs...))
+		for i, v := range versions[:changes+1] {
+			list, err := s.api.Versions.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: v.Medium})
+			if hasChange := v.UsedBytes > 0; hasChange != (i < 3) || len(list.GetVersions()) != 1 {
+				t.Errorf("medium %d has got %v, and keeps %v: %v", i, v, list, err)
+			}
+		}
+		group := mediaset.CopyGroup(s.cat.State().Cluster, "all", len(media), versions)
+		if events := s.splitEvents(); group.ID == "" || (len(events) > 0) != split {
+			t.Errorf("group %+v, events %q", group, events)
+		}
+	})
+}
+
+func TestSnapshotOfTooManyMedia(t *testing.T) {
+	withSmallSite(t, 140, func(t *testing.T, s *site, names []string) {
+		_, err := s.api.Versions.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: names})
+		if clienttest.WantError(t, err, atoll.ErrTooLarge); len(s.Media().Handles()) > 1 {
+			t.Errorf("the refusal has left %d media open", len(s.Media().Handles()))
+		}
+	})
+}
