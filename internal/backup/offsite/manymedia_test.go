@@ -84,7 +84,7 @@ func (s *site) splitEvents() (texts []string) {
 }
 
 func TestRuleOverManyMedia(t *testing.T) {
-	withSmallSite(t, 40, func(t *testing.T, s *site, names []string) {
+	withSmallSite(t, 30, func(t *testing.T, s *site, names []string) {
 		_, release := clienttest.Hold(t, s, names[0])
 		defer release()
 		s.write(names[1], 0, 4096)
@@ -110,8 +110,11 @@ func TestRuleOverManyMedia(t *testing.T) {
 			t.Errorf("the second run had %d media open; events: %q", most, split)
 		}
 
-		fresh := newSite(t, s.store)
-		fresh.finish(fresh.api.Remotes.RestoreFromRemote(t.Context(), &atollv1.RestoreFromRemoteRequest{Remote: "vault", Copies: names[:3], At: timestamppb.New(between)}))
+		fresh := newSite(t, s.store, "--memory=320M")
+		fresh.finish(fresh.api.Remotes.RestoreFromRemote(t.Context(), &atollv1.RestoreFromRemoteRequest{Remote: "vault", Live: true, At: timestamppb.New(between)}))
+		if open := len(fresh.Media().Handles()); open > fresh.Media().MaxVisited()+4 {
+			t.Errorf("the restore has left %d media open", open)
+		}
 		if fresh.sum(names[1]) != first {
 			t.Error("the restore has not taken the first group")
 		}

@@ -359,7 +359,7 @@ func (r *Runner) run(ctx context.Context, j *job) error {
 	case catalog.JobCopy:
 		return r.copy(ctx, store, j)
 	case catalog.JobRestore:
-		return r.restore(ctx, store, j)
+		return r.restore(mediaset.AsVisit(ctx), store, j)
 	case catalog.JobVerify:
 		return r.verify(ctx, store, j)
 	case catalog.JobPrune:

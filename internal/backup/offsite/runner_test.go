@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -65,5 +66,35 @@ func TestRetryable(t *testing.T) {
 		if got := retryable(c.job, c.err); got != c.want {
 			t.Errorf("case %d (%v): %v", i, c.err, got)
 		}
+	}
+}
+
+// Ending one job and starting the next allocates as much among many jobs as among few.
+func TestJobCostIsIndependentOfOthers(t *testing.T) {
+	cost := func(jobs int) (allocations float64) {
+		synctest.Test(t, func(t *testing.T) {
+			v, ctx := newVault(t), t.Context()
+			session, err := v.cat.OpenSession(ctx, catalog.Process{})
+			v.ok(nil, err)
+			defer session.Close(ctx)
+			v.opts.Session, v.slots = func() *catalog.Session { return session }, 1
+			for i := range jobs {
+				v.ok(v.cat.AddRemoteJob(ctx, catalog.RemoteJob{Kind: catalog.JobCopy, Remote: "vault", Medium: atoll.MediumID(i + 1)}))
+			}
+			started := map[string]bool{}
+			allocations = testing.AllocsPerRun(20, func() {
+				for _, j := range v.startable(v.cat.State()) {
+					started[j.ID] = true
+					v.ok(v.update(ctx, j, func(j *catalog.RemoteJob) { j.Ended = time.Now() }))
+				}
+			})
+			if len(started) != 21 {
+				t.Errorf("%d of %d jobs have started in 21 looks", len(started), jobs)
+			}
+		})
+		return allocations
+	}
+	if few, many := cost(fewJobs+6), cost(10*(fewJobs+6)); many > few*1.2 {
+		t.Errorf("a job allocates %.0f times among few, and %.0f times among ten times as many", few, many)
 	}
 }

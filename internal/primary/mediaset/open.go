@@ -30,6 +30,9 @@ const (
 
 // Acquire opens a volume, or shares the open one. The caller releases it with Release.
 func (v *Set) Acquire(ctx context.Context, rec catalog.Medium) (*Handle, error) {
+	if ctx.Value(visitKey{}) != nil {
+		return v.Visit(ctx, rec)
+	}
 	return v.acquireFor(ctx, rec, true)
 }
 

@@ -26,6 +26,11 @@ func (v *Set) Visit(ctx context.Context, rec catalog.Medium) (*Handle, error) {
 	return v.acquireFor(ctx, rec, false)
 }
 
+type visitKey struct{}
+
+// AsVisit returns a context under which Acquire is Visit, for work that opens media through a client's path.
+func AsVisit(ctx context.Context) context.Context { return context.WithValue(ctx, visitKey{}, true) }
+
 // closeVisited makes space for one more visited medium, and waits for the closes.
 func (v *Set) closeVisited(ctx context.Context) {
 	v.mu.Lock()

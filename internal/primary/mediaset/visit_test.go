@@ -25,7 +25,9 @@ func TestVisitsDisplaceNoClient(t *testing.T) {
 		s.visit(shared).Release()
 		s.acquire(shared).Release()
 		for i := range s.opts.Memory.MaxMedia() + 1 {
-			s.visit(s.create(fmt.Sprint("volume", i), catalog.KindVolume)).Release()
+			o, err := s.Acquire(AsVisit(ctx), s.create(fmt.Sprint("volume", i), catalog.KindVolume))
+			s.want(err, nil)
+			o.Release()
 			open := len(s.Handles()) + len(s.Closing())
 			s.check(open == 2+min(i+1, s.MaxVisited()), fmt.Sprintf("%d media are open after visit %d", open, i))
 		}
