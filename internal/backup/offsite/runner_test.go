@@ -2,6 +2,7 @@ package offsite
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -69,9 +70,9 @@ func TestRetryable(t *testing.T) {
 	}
 }
 
-// Ending one job and starting the next allocates as much among many jobs as among few.
+// Ending one job and starting the next neither copies nor sorts the records of the others.
 func TestJobCostIsIndependentOfOthers(t *testing.T) {
-	cost := func(jobs int) (allocations float64) {
+	cost := func(jobs int) (bytes int64) {
 		synctest.Test(t, func(t *testing.T) {
 			v, ctx := newVault(t), t.Context()
 			session, err := v.cat.OpenSession(ctx, catalog.Process{})
@@ -82,19 +83,28 @@ func TestJobCostIsIndependentOfOthers(t *testing.T) {
 				v.ok(v.cat.AddRemoteJob(ctx, catalog.RemoteJob{Kind: catalog.JobCopy, Remote: "vault", Medium: atoll.MediumID(i + 1)}))
 			}
 			started := map[string]bool{}
-			allocations = testing.AllocsPerRun(20, func() {
+			look := func() {
 				for _, j := range v.startable(v.cat.State()) {
 					started[j.ID] = true
 					v.ok(v.update(ctx, j, func(j *catalog.RemoteJob) { j.Ended = time.Now() }))
 				}
-			})
+			}
+			look()
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			for range 20 {
+				look()
+			}
+			runtime.ReadMemStats(&after)
+			bytes = int64(after.TotalAlloc-before.TotalAlloc) / 20
 			if len(started) != 21 {
 				t.Errorf("%d of %d jobs have started in 21 looks", len(started), jobs)
 			}
 		})
-		return allocations
+		return bytes
 	}
-	if few, many := cost(fewJobs+6), cost(10*(fewJobs+6)); many > few*1.2 {
-		t.Errorf("a job allocates %.0f times among few, and %.0f times among ten times as many", few, many)
+	const n, entryBytes = fewJobs + 6, 128 // Each change copies the map of pointers.
+	if few, many := cost(n), cost(10*n); many > few+9*n*entryBytes {
+		t.Errorf("a job allocates %d bytes among few, and %d among ten times as many", few, many)
 	}
 }
