@@ -53,14 +53,19 @@ func (c *Claim) Try(total int64) bool {
 
 // TrySpare is Try for optional memory, such as a larger buffer. It succeeds only if half of the share stays
 // free for required memory.
-func (c *Claim) TrySpare(total int64) bool {
+func (c *Claim) TrySpare(total int64) bool { return c.tryBelow(total, c.share.Limit()/2) }
+
+// TryWithin is Try for optional memory that has a share of its own. It never exceeds the limit.
+func (c *Claim) TryWithin(total int64) bool { return c.tryBelow(total, c.share.Limit()) }
+
+func (c *Claim) tryBelow(total, limit int64) bool {
 	s := c.share
 	if s == nil || total <= c.held {
 		return true
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.used.Load()+total-c.held <= s.Limit()/2 && s.grant(c, total)
+	return s.used.Load()+total-c.held <= limit && s.grant(c, total)
 }
 
 // Wait raises the claim to total bytes. It fails with atoll.ErrBusy after MaxWait or when ctx

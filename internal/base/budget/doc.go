@@ -23,6 +23,8 @@
 //	    could fill their shares with requests that wait for each other.
 //	B4  Small requests are not counted and never wait behind large ones. Each gateway states
 //	    how much a connection may use in this way.
+//	B5  A request that waits in a Window waits only for earlier ones of that window. So a mount
+//	    that hangs slows the others to their floors, but stops none.
 //
 // A nil Pool has nil shares, and claims on a nil Share always succeed.
 package budget

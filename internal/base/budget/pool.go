@@ -78,7 +78,7 @@ func (p *Pool) Admit() error {
 	return fmt.Errorf("open media and connections use all of the server's %d MiB of memory; close some, or raise --memory: %w", p.memory>>20, atoll.ErrUnavailable)
 }
 
-// CountHelper takes the memory of a helper process from the budget, until the returned function is called.
+// CountHelper takes memory of a helper process or of the kernel from the budget, until the returned function is called.
 func (p *Pool) CountHelper(bytes int64) (release func()) {
 	if p == nil {
 		return func() {}

@@ -33,6 +33,12 @@ const (
 	Journals       Name = "journals"
 	RedisCaches    Name = "redis-caches"
 	Checks         Name = "checks"
+
+	MountRequests Name = "mount-requests"
+	MountNodes    Name = "mount-nodes"
+	Replication   Name = "replication"
+	NBDShared     Name = "nbd-shared"
+	MiMeiListings Name = "mimei-listings"
 )
 
 type kind int
@@ -82,6 +88,11 @@ func table() []row {
 		{Forwarding, cache, 12},
 		// Journals covers the journals of mounts. They shrink at their checkpoints, for which their writers wait.
 		{Journals, cache, 25},
+		{MountRequests, cache, 6},  // Each mount has windows on this share.
+		{MountNodes, cache, 10},    // This covers the record of the files that the kernels of mounts have cached.
+		{Replication, cache, 20},   // This covers other servers' requests to this server's disks. Their senders wait.
+		{NBDShared, cache, 10},     // This covers memory that local clients read from. Without it they use their sockets.
+		{MiMeiListings, cache, 10}, // This covers entries that MFReaddir has not returned yet.
 		// Imports covers the records that imports sort. They are written out only as more arrive, so the limit is
 		// what requests and buffers always leave.
 		{Imports, cache, 12},
