@@ -384,7 +384,7 @@ func (s *Server) openMembers(_, bg context.Context) error {
 	s.newDisks()
 	data := wire.Serve(wire.ServerOptions{
 		Listener: m.Wire, Cluster: s.cluster.ID, Lookup: s.disks.Lookup, Forward: s.nodes.Remote, Log: s.log, Metrics: s.metrics.wire,
-		Memory: s.memory.Share(budget.Forwarding),
+		Memory: s.memory.Share(budget.Forwarding), RequestMemory: s.memory.Share(budget.Replication),
 	})
 	s.onStop(data.Close)
 	return nil

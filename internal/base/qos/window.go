@@ -3,6 +3,7 @@ package qos
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -35,6 +36,7 @@ type Windows struct {
 type Window struct {
 	windows     *Windows
 	used, limit int
+	offered     atomic.Int64  // The peer has memory for this many blocks, or has not said if it is 0.
 	answered    time.Duration // The peer last answered a large batch at this time.
 }
 
@@ -51,6 +53,21 @@ func (ws *Windows) Of(peer string) *Window {
 	return ws.peers[peer]
 }
 
+// Offer bounds the window by the blocks for which the peer has memory. With 0 there is no such bound.
+func (w *Window) Offer(blocks int) {
+	if w.offered.Load() != int64(blocks) {
+		w.offered.Store(int64(blocks))
+	}
+}
+
+// size returns the limit, or the peer's offer if that is less. Windows.mu is held.
+func (w *Window) size() int {
+	if offered := int(w.offered.Load()); offered > 0 {
+		return min(w.limit, max(offered, minPeerWindow))
+	}
+	return w.limit
+}
+
 // Answered notes how long the peer took for a batch that its sender still counts as in flight.
 func (w *Window) Answered(now time.Duration, blocks int, took time.Duration) {
 	if blocks <= smallLoad {
@@ -60,7 +77,7 @@ func (w *Window) Answered(now time.Duration, blocks int, took time.Duration) {
 	defer w.windows.mu.Unlock()
 	w.answered = now
 	if took > peerDelay {
-		w.limit = max(w.limit-blocks/2, minPeerWindow)
+		w.limit = max(w.size()-blocks/2, minPeerWindow)
 	} else if w.used >= w.limit && took < peerDelay/2 {
 		w.limit = min(w.limit+blocks/4, maxPeerWindow)
 	}
@@ -138,7 +155,7 @@ func (s *Sender) Progress(now time.Duration) time.Duration {
 	s.windows.mu.Lock()
 	defer s.windows.mu.Unlock()
 	for _, w := range s.peers {
-		if w.used >= w.limit {
+		if w.used >= w.size() {
 			now = min(now, w.answered)
 		}
 	}
@@ -183,10 +200,10 @@ func (ws *Windows) grant(caller *Sender) {
 func (s *Sender) mayGo() bool {
 	may := true
 	for i, w := range s.peers {
-		if w.used < w.limit {
+		if w.used < w.size() {
 			s.passed |= 1 << i
 		}
-		overdrawn := w.used >= w.limit+overdraft
+		overdrawn := w.used >= w.size()+overdraft
 		may = may && s.passed&(1<<i) != 0 && !overdrawn
 	}
 	return may

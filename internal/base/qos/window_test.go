@@ -74,3 +74,15 @@ func TestWindowFollowsItsPeer(t *testing.T) {
 		}
 	}
 }
+
+func TestWindowKeepsToPeersOffer(t *testing.T) {
+	for offer, want := range map[int]int{0: firstPeerWindow, 1: minPeerWindow, 2 * testBatch: 2 * testBatch, maxPeerWindow: firstPeerWindow} {
+		var ws Windows
+		s := ws.NewSender(func() {})
+		s.SetPeers([]*Window{ws.Of("a")})
+		ws.Of("a").Offer(offer)
+		if got := fill(s); got != want {
+			t.Errorf("%d blocks are in flight after an offer of %d, want %d", got, offer, want)
+		}
+	}
+}

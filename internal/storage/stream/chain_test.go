@@ -32,8 +32,9 @@ type linkedCluster struct {
 	net    *hosttest.Net
 	views  []*Nodes
 	memory [5]*budget.Share
-	gone   atomic.Int32   // The server of this node refuses requests for it.
-	links  [5][5]testLink // The indexes are the server that dials, and its peer.
+	offers [5]*budget.Share // Each server offers this memory for requests.
+	gone   atomic.Int32     // The server of this node refuses requests for it.
+	links  [5][5]testLink   // The indexes are the server that dials, and its peer.
 }
 
 // testLink counts what is sent, and can delay or damage it.
@@ -108,7 +109,8 @@ func linkCluster(t *testing.T, fake *fakeCluster, old int) *linkedCluster {
 			return c.nodes[id], atoll.UUID{}, int32(id) != c.gone.Load()
 		}
 		c.memory[i] = budget.New(1 << 30).Share(budget.Forwarding)
-		o := wire.ServerOptions{Listener: l, Lookup: lookup, Memory: c.memory[i]}
+		c.offers[i] = budget.NewCacheShare(budget.Replication, 1<<30)
+		o := wire.ServerOptions{Listener: l, Lookup: lookup, Memory: c.memory[i], RequestMemory: c.offers[i]}
 		if i != old {
 			o.Forward = view.Remote
 		}

@@ -58,7 +58,10 @@ func (w *Writer) send(fx effect) {
 	if w.staged.wanted {
 		receiver = (*answerReceiver)(w)
 	}
-	for i := range s.nodes {
+	for i, node := range s.nodes {
+		if remote, ok := node.(*wire.Client); ok {
+			s.windows[i].Offer(remote.AppendWindow() / atoll.BlockSize)
+		}
 		f.appends[i] = wire.Append{
 			Seg: s.id, Epoch: w.opts.Epoch, Offset: fx.at, Vec: f.vec, Done: w.answers,
 			User: uint64(f.slot)<<8 | uint64(i), Node: s.ids[i],

@@ -141,6 +141,7 @@ func (c *Client) call(ctx context.Context, m method, l *link, r *request, buf *h
 		h.payload, h.sum, h.dataCRC = len(buf.Bytes()), true, checksum(buf.Bytes())
 	}
 	if size := int64(h.payload + room); size > smallRequest {
+		size = l.bulkWeight(size)
 		if err := l.bulk.Acquire(ctx, size); err != nil {
 			buf.Release()
 			return response{}, nil, fmt.Errorf("wait for %s: %w: %w", l.o.addr, atoll.ErrTimeout, err)

@@ -45,6 +45,8 @@
 //	L8  Only bytes are forwarded, and any part may be dropped. Order, identity and
 //	    answer are between the sender and each node. The sender keeps the batch
 //	    until each has reported it whole, and else sends it there itself.
+//	L9  A server offers each connection a part of its memory, and at least enough
+//	    for two frames. Only clients wait for it, so the server goes on reading.
 //
 // Locks: link.mu, conn.mu and sender.mu guard memory work only, and none is
 // taken while another is held. sender.writing comes before sender.mu, and only

@@ -63,7 +63,9 @@ import (
 //	30     2  n, 1 to 5
 //	32   4*n  nodes: the receiver, then those to forward to
 //
-// PING (type 2) and its answer have no body. The body of every other request:
+// PING (type 2) has no body. An answer to it with id 0 may come at any time, and
+// may have a body: the bytes that the server has memory for (4). Releases up to
+// 0.4.0 neither send nor read that. The body of every other request:
 //
 //	 0     4  node
 //	 4     4  time the client will wait, microseconds

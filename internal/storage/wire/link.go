@@ -60,6 +60,8 @@ type link struct {
 	bulk *semaphore.Weighted
 	uses atomic.Uint64 // See Peers.Requests.
 
+	offered atomic.Int64 // The server has last offered this many bytes (L9), or nothing if it is 0.
+
 	mu struct {
 		sync.Mutex // guards the fields below
 		conn       *conn

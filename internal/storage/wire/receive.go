@@ -48,6 +48,9 @@ func (c *conn) receiveOne() error {
 	if h.method == mPart {
 		return c.receipt(h.id, body)
 	}
+	if h.method == mPing && len(body) >= offerSize {
+		c.link.offered.Store(int64(le.Uint32(body)))
+	}
 	k := c.claim(&h)
 	if k == nil {
 		_, err = c.br.Discard(h.payload)

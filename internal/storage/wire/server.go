@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -28,6 +29,8 @@ type ServerOptions struct {
 	Forward func(atoll.NodeID) (*Client, bool)
 	// Memory counts and limits the parts that no connection's window does. If it is nil, they get defaultMemory.
 	Memory *budget.Share
+	// RequestMemory is what the connections are offered together (L9). If it is nil, only their windows limit them.
+	RequestMemory *budget.Share
 
 	Window   int           // bytes outstanding per connection; 0 = 64 MiB
 	Requests int           // requests outstanding per connection; 0 = 1024
@@ -64,6 +67,9 @@ func (o *ServerOptions) setDefaults() {
 	if o.Memory == nil {
 		o.Memory = budget.NewShare(budget.Forwarding, defaultMemory)
 	}
+	if o.RequestMemory == nil {
+		o.RequestMemory = budget.NewShare(budget.Replication, int64(o.Conns)*int64(o.Window))
+	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
@@ -78,6 +84,9 @@ type Server struct {
 	batches    assembler
 	forwarding *allowance // It counts the parts that are queued for other servers, or being written.
 
+	requests *budget.Part // It counts what the sessions had outstanding when the watcher last looked.
+	busy     atomic.Int64 // This many sessions have had large requests lately.
+
 	mu struct {
 		sync.Mutex // guards the fields below
 		sessions   map[*session]struct{}
@@ -91,6 +100,7 @@ func Serve(o ServerOptions) *Server {
 	s := &Server{o: o, done: make(chan struct{})}
 	s.mu.sessions = make(map[*session]struct{})
 	s.forwarding, s.batches.unexpected = divideMemory(o.Memory)
+	s.requests = o.RequestMemory.Join(nil)
 	s.wg.Go(s.accept)
 	s.wg.Go(s.watch)
 	return s
@@ -126,6 +136,7 @@ func (s *Server) Close() error {
 	s.wg.Wait()
 	hurry.Stop()
 	s.batches.abandon(func(*assembly) bool { return true })
+	s.requests.Leave()
 	s.forwarding.part.Leave()
 	s.batches.unexpected.part.Leave()
 	if err != nil && !errors.Is(err, net.ErrClosed) {
@@ -186,6 +197,7 @@ func (s *Server) admit(raw net.Conn) {
 	}
 	s.wg.Go(func() {
 		c.run()
+		c.noteQuiet()
 		s.mu.Lock()
 		delete(s.mu.sessions, c)
 		s.mu.Unlock()
@@ -210,5 +222,6 @@ func (s *Server) watch() {
 		for _, c := range all {
 			c.check(now)
 		}
+		s.reviewOffers(all)
 	}
 }

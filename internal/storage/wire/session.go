@@ -44,6 +44,7 @@ type session struct {
 	draining atomic.Bool
 	ended    atomic.Bool // no more jobs come
 
+	offer     offer
 	order     appendOrder
 	hasParts  atomic.Bool // A part has begun since the last ping.
 	inflow    *inflow
@@ -254,6 +255,9 @@ func (c *session) request(h *header, body []byte) error {
 	j.cost = minCost + h.payload + answerRoom(j)
 	if err := c.reserve(j.cost); err != nil {
 		return err
+	}
+	if j.cost > smallRequest {
+		c.noteLarge()
 	}
 	if refused == nil && h.method == mAppend {
 		return c.append(j, h)
