@@ -55,19 +55,15 @@ func (v *Volume) verifyNode(ctx context.Context, ni int, buf []byte) error {
 	if pageNo(v.size.Load()/atoll.BlockSize) <= first {
 		return nil // made smaller meanwhile
 	}
-	if err := m.prepare(ctx, first, 1); err != nil {
+	var used [fan]bool
+	err := m.withNode(ctx, uint32(ni), func(nd *node) {
+		for k := range used {
+			used[k] = nd != nil && (nd.locs[k] != 0 || nd.kids[k] != nil)
+		}
+	})
+	if err != nil {
 		return err
 	}
-	var used [fan]bool
-	m.mu.Lock()
-	if ni < len(m.t.top) {
-		if nd := m.t.nodeAt(ni); nd != nil {
-			for k := range used {
-				used[k] = nd.locs[k] != 0 || nd.kids[k] != nil
-			}
-		}
-	}
-	m.mu.Unlock()
 	for k, is := range used {
 		if !is {
 			continue

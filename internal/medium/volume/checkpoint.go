@@ -176,7 +176,7 @@ func (v *Volume) checkpoints() {
 // one to be reclaimed.
 func (v *Volume) checkpointDue() bool {
 	v.pages.mu.Lock()
-	dirty, crowded := v.pages.t.dirtyBytes(), v.pages.t.crowded(v.pages.limit())
+	dirty := v.pages.t.dirtyBytes()
 	v.pages.mu.Unlock()
 	logged, limit := v.logBytes.Load(), max(v.opts.CheckpointBytes, 8*dirty)
 	urgent := v.reclaim.urgent.Load()
@@ -188,7 +188,7 @@ func (v *Volume) checkpointDue() bool {
 	case v.store.Waiting() > v.opts.CheckpointBytes:
 		limit = 0
 	}
-	return crowded || logged > limit || v.uncertain.some.Load()
+	return v.pages.crowded() || logged > limit || v.uncertain.some.Load()
 }
 
 // Checkpoint makes the present map the one that the next Open begins with, so
@@ -316,6 +316,7 @@ func (v *Volume) finish(ver *version, root bool) {
 	ver.t.finish(ver, root)
 	m.t.evict(m.limit())
 	m.mu.Unlock()
+	m.trimNodes()
 }
 
 // checkpointed notes that replay begins anew at what was logged then.

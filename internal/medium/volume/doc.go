@@ -5,8 +5,8 @@
 //
 // A page is a 4 KiB piece of the volume, a block is one of the log. The map is a
 // page table: a leaf of 512 locations covers 2 MiB, a node of 512 leaves 1 GiB,
-// and the top has an entry per node. Leaves are loaded on demand and kept under
-// a limit; nodes stay (10 KiB per GiB in use).
+// and the top has an entry per node. Leaves and nodes are loaded on demand and
+// kept under a limit (evictnodes.go).
 //
 // # Life of a write
 //

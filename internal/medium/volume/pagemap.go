@@ -23,6 +23,9 @@ type pageMap struct {
 	base   atoll.Ordinal // first own; lower ones are ancestors'
 	own    int64         // bytes of leaves to keep, without a part
 
+	evicting   sync.Mutex // evicting is held during evictNodes, and guards isChanging.
+	isChanging func(pageRange) bool
+
 	mu      sync.Mutex
 	t       *tree
 	loading map[want]chan struct{}
@@ -57,17 +60,27 @@ func (m *pageMap) leave() {
 	}
 }
 
-// limit tells the share what is held, and returns how many bytes of leaves to keep. mu is held.
+// limit returns how many bytes of leaves to keep. mu is held.
 func (m *pageMap) limit() int64 {
+	total := m.total()
+	if m.part == nil {
+		return total
+	}
+	return total - min(int64(m.t.nodes)*nodeMemory, total/2)
+}
+
+// total tells the share what is held, and returns how many bytes the map may have. mu is held.
+func (m *pageMap) total() int64 {
 	if m.part == nil {
 		return max(m.own, minMapBytes)
 	}
-	m.part.Set(m.t.mem)
+	m.part.Set(m.t.mem + int64(m.t.nodes)*nodeMemory)
 	return max(m.part.Limit(), 2*minMapBytes)
 }
 
-// trim drops the clean leaves that are too many. Others get in between its steps.
+// trim drops the clean nodes and leaves that are too many. Others get in between its steps.
 func (m *pageMap) trim() {
+	m.trimNodes()
 	for step, steps := 0, 1; step < steps; step++ {
 		m.mu.Lock()
 		if step == 0 {
@@ -98,7 +111,7 @@ func (m *pageMap) lookup(ctx context.Context, p pageNo, out []atoll.Location) er
 }
 
 // prepare loads what put and clear need for pages [p, p+n), so that they
-// cannot fail later.
+// cannot fail later. It stays loaded while the pages are locked or in the write cache.
 func (m *pageMap) prepare(ctx context.Context, p pageNo, n uint64) error {
 	for {
 		m.mu.Lock()
@@ -142,6 +155,9 @@ func (m *pageMap) clear(p pageNo, n uint64) {
 
 // load brings what w names into memory, once for all who want it.
 func (m *pageMap) load(ctx context.Context, w want) error {
+	if w.node {
+		m.evictNodes()
+	}
 	m.mu.Lock()
 	if done, ok := m.loading[w]; ok {
 		m.mu.Unlock()
@@ -328,11 +344,11 @@ func (m *pageMap) resize(old, size int64) {
 	m.mu.Unlock()
 }
 
-// crowded reports whether leaves that wait for a checkpoint take too much.
+// crowded reports whether leaves or nodes that wait for a checkpoint take too much.
 func (m *pageMap) crowded() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.t.crowded(m.limit())
+	return m.t.crowded(m.limit()) || int(m.t.dirtyNodes) > maxNodes(m.total())
 }
 
 // holes reports whether pages [p, p+n) are known to be holes without loading

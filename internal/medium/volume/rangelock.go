@@ -101,6 +101,13 @@ func (l *rangeLock) unlock(r pageRange) {
 	l.mu.Unlock()
 }
 
+// overlaps reports whether some page of r is held.
+func (l *rangeLock) overlaps(r pageRange) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.blocked(r, 0)
+}
+
 // blocked reports whether r must wait for a held range or one of the first n
 // that wait.
 func (l *rangeLock) blocked(r pageRange, n int) bool {

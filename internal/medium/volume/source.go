@@ -222,26 +222,23 @@ func (l *live) top(ni uint32) (atoll.Location, uint32) {
 	return e.loc, e.birth
 }
 
-func (l *live) node(ctx context.Context, ni uint32) (*node, error) {
-	if err := l.m.prepare(ctx, pageNo(ni)<<nodeBits, 1); err != nil {
-		return nil, err
-	}
-	l.m.mu.Lock()
-	defer l.m.mu.Unlock()
-	if l.m.t != l.t {
+func (l *live) node(ctx context.Context, ni uint32) (now *node, err error) {
+	restored := false
+	err = l.m.withNode(ctx, ni, func(nd *node) {
+		if restored = l.m.t != l.t; restored || nd == nil {
+			return
+		}
+		now = &node{birth: nd.birth, locs: nd.locs, births: nd.births}
+		for k, kid := range nd.kids {
+			if kid != nil && kid.dirty {
+				now.locs[k], now.births[k] = elsewhere, kid.birth
+			}
+		}
+	})
+	if restored {
 		return nil, errEra
 	}
-	nd := l.t.nodeAt(int(ni))
-	if nd == nil {
-		return nil, nil
-	}
-	now := &node{birth: nd.birth, locs: nd.locs, births: nd.births}
-	for k, kid := range nd.kids {
-		if kid != nil && kid.dirty {
-			now.locs[k], now.births[k] = elsewhere, kid.birth
-		}
-	}
-	return now, nil
+	return now, err
 }
 
 func (l *live) leaf(ctx context.Context, nd *node, li uint32, out *[fan]atoll.Location) error {

@@ -20,10 +20,11 @@ type pageNo uint64
 func (p pageNo) slot() int       { return int(p & (fan - 1)) }
 func (p pageNo) leafIdx() uint32 { return uint32(p >> leafBits) }
 
-// node maps 1 GiB. Once loaded it stays in memory: 10 KiB per GiB in use.
+// node maps 1 GiB, in 10 KiB of memory.
 type node struct {
 	birth  uint32 // tree epoch of its last change
 	dirty  bool   // differs from what the log holds
+	used   bool   // looked at since eviction last came by
 	kids   [fan]*leaf
 	locs   [fan]atoll.Location // of the leaves in the log, 0 = none there
 	births [fan]uint32         // of the leaves in the log
@@ -54,6 +55,9 @@ type tree struct {
 	hand   int
 	mem    int64 // bytes of the leaves in ring
 	dirtyN int   // dirty leaves of the current epoch
+
+	nodes    int // This many nodes are in memory.
+	nodeHand int // Eviction has last looked at this node.
 
 	puts, dirtyNodes int64 // These count the writes of the current epoch, and the nodes that it has changed.
 }
@@ -133,6 +137,7 @@ func (t *tree) find(li uint32) (*leaf, want) {
 		}
 		return nil, want{node: true, idx: ni, loc: e.loc}
 	}
+	e.node.used = true
 	l := e.node.kids[li&(fan-1)]
 	if l == nil && e.node.locs[li&(fan-1)] != 0 {
 		return nil, want{leaf: true, idx: li, loc: e.node.locs[li&(fan-1)]}
@@ -150,7 +155,9 @@ func (t *tree) needNodes(p pageNo, n uint64) want {
 	}
 	first, last := uint32(p>>nodeBits), uint32((p+pageNo(n)-1)>>nodeBits)
 	for ni := first; ni <= last && int(ni) < len(t.top); ni++ {
-		if e := &t.top[ni]; e.node == nil && e.loc != 0 {
+		if e := &t.top[ni]; e.node != nil {
+			e.node.used = true
+		} else if e.loc != 0 {
 			return want{node: true, idx: ni, loc: e.loc}
 		}
 	}
@@ -259,6 +266,7 @@ func (t *tree) writableNode(ni uint32) *node {
 	case e.node == nil:
 		atoll.Assert(e.loc == 0, "change of map node %d that is not loaded", ni)
 		e.node = &node{}
+		t.nodes++
 	case e.node.birth <= t.shared:
 		c := *e.node
 		e.node = &c
@@ -276,8 +284,9 @@ func (t *tree) installNode(ni uint32, loc atoll.Location, nd *node) bool {
 	if int(ni) >= len(t.top) || t.top[ni].node != nil || t.top[ni].loc != loc {
 		return false
 	}
-	nd.birth = t.top[ni].birth
+	nd.birth, nd.used = t.top[ni].birth, true
 	t.top[ni].node = nd
+	t.nodes++
 	return true
 }
 

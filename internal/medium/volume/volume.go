@@ -188,6 +188,7 @@ func Open(ctx context.Context, s Store, o Options) (*Volume, error) {
 		v.wb = newWriteback(v)
 		v.wg.Go(v.wb.run)
 	}
+	v.pages.allowEviction(v.isChanging)
 	if n := len(v.hist.queue); n > 0 { // found in the log
 		v.hist.keeps = n
 		v.ckpt <- struct{}{}
