@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/base/retry"
 )
 
@@ -25,7 +26,10 @@ const (
 	// smallRequest is the size up to which a request is copied, so that one which waits holds no large buffer.
 	smallRequest = 512
 	// largeRequest is the size above which a relay's reader lets the next one read while it sends a request.
+	// Only such a request keeps the buffer into which it was read.
 	largeRequest = 32 << 10
+	// minIdle readers may wait for requests without memory of the budget.
+	minIdle = 2
 )
 
 // device reads the requests of a connection of FUSE. Unlike the library's own loop it can stop
@@ -34,6 +38,9 @@ type device struct {
 	endpoint
 	handle func(request []byte) // handle may use the bytes only until it returns.
 	turn   sync.Mutex           // Of a fixed number of readers, only the one with this lock reads.
+
+	intake  intake      // intake is set before start.
+	stalled atomic.Bool // The window has stayed full, and no request has added to it since.
 
 	buffers  sync.Pool
 	readers  sync.WaitGroup
@@ -46,7 +53,7 @@ type device struct {
 
 // newDevice reads messages of up to size bytes from an endpoint, which stays the caller's.
 func newDevice(e endpoint, size int) *device {
-	d := &device{endpoint: e, maxIdle: int32(min(max(runtime.GOMAXPROCS(0), 2), 16)), gone: make(chan struct{})}
+	d := &device{endpoint: e, maxIdle: int32(min(max(runtime.GOMAXPROCS(0), minIdle), 16)), gone: make(chan struct{})}
 	d.markGone = sync.OnceFunc(func() { close(d.gone) })
 	d.buffers.New = func() any {
 		const page = 4096
@@ -89,27 +96,56 @@ func (d *device) next(buf []byte) []byte {
 // read handles each request in the goroutine that has read it, which saves waking another. It starts another reader
 // when all are busy.
 func (d *device) read() {
-	small := make([]byte, smallRequest)
-	for d.idle.Load() <= d.maxIdle {
-		buf := d.buffers.Get().(*[]byte)
+	small, spare := make([]byte, smallRequest), d.intake.share.Claim()
+	defer spare.Release()
+	for idle := d.idle.Load(); idle <= minIdle || idle <= d.maxIdle && spare.TrySpare(maxMessage); idle = d.idle.Load() {
 		d.idle.Add(1)
+		if !d.stalled.Load() && !d.intake.admit(0) {
+			d.stalled.Store(true)
+		}
+		buf := d.buffers.Get().(*[]byte)
 		p := d.next(*buf)
 		last := d.idle.Add(-1) == 0
 		if p == nil {
 			return
 		}
+		held := d.hold(p, *buf)
 		if last && !isForget(opcode(p)) { // FORGETs come in floods and rarely block.
 			d.readers.Go(d.read)
 		}
-		if len(p) > len(small) {
+		switch {
+		case len(p) <= smallRequest:
+			p = small[:copy(small, p)]
+			d.buffers.Put(buf)
+			d.handle(p)
+			continue
+		case len(p) <= largeRequest:
+			own := host.Alloc(len(p))
+			copy(own.Bytes(), p)
+			d.buffers.Put(buf)
+			d.handle(own.Bytes())
+			own.Release()
+		default:
 			d.handle(p)
 			d.buffers.Put(buf)
-			continue
 		}
-		p = small[:copy(small, p)]
-		d.buffers.Put(buf)
-		d.handle(p)
+		d.intake.Release(held)
 	}
+}
+
+// hold counts the memory that a request will have while it runs, and returns that.
+func (d *device) hold(request, buf []byte) (bytes int64) {
+	switch {
+	case len(request) <= smallRequest:
+		return 0
+	case len(request) <= largeRequest:
+		bytes = 2 * int64(len(request)) // Buffers are rounded up to powers of two.
+	default:
+		bytes = int64(len(buf))
+	}
+	d.stalled.Store(false)
+	d.intake.Add(bytes)
+	return bytes
 }
 
 // readInTurn is read for a relay, whose handler waits for no answer. Passing requests from thread to thread would

@@ -16,5 +16,6 @@
 // A mount can pause, and resume at another server or in another process (pause.go,
 // holder.go). After a crash it replays its journal there (journal.go, checkpoint.go, replay.go,
 // standby.go, takeover.go). Where that cannot be done, a new mount replaces it (replace.go, fence.go).
-// Journals draw on the server's memory budget (ring.go, backpressure.go).
+// Journals draw on the server's memory budget (ring.go, backpressure.go), as do requests and the
+// kernel's nodes (memory.go).
 package fuse

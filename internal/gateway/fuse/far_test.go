@@ -19,6 +19,12 @@ import (
 // far mounts a file system a second time, as from another machine.
 func far(t *testing.T, f *fs.FS) *Mount {
 	t.Helper()
+	return farWith(t, f, Options{})
+}
+
+// farWith is far with the primary's options.
+func farWith(t *testing.T, f *fs.FS, o Options) *Mount {
+	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	no(t, err)
 	defer l.Close()
@@ -29,7 +35,7 @@ func far(t *testing.T, f *fs.FS) *Mount {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if err := Serve(ctx, f, b, Options{}); err != nil {
+		if err := Serve(ctx, f, b, o); err != nil {
 			t.Error(err)
 		}
 	})

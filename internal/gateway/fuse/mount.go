@@ -60,6 +60,8 @@ type Options struct {
 	Locations *Locations
 	// Memory is the share of the server's journals. Without it, the journal of a new mount has a fixed limit.
 	Memory *budget.Share
+	// Budget has the shares for the requests that this process answers, and for the kernel's nodes. It may be nil.
+	Budget *budget.Pool
 	// Kernel is nil except in a simulation.
 	Kernel Kernel
 
@@ -212,6 +214,7 @@ func (m *Mount) serve(s *responder, from *ticket) {
 		m.dev.readers.Go(func() { handle(p) })
 	}
 	s.acceptLeases()
+	m.dev.intake = newIntake(s.memory)
 	m.dev.start(handle, 0)
 	s.start()
 	m.startCheckpoints(s.checkpoint)

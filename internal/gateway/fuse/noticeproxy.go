@@ -44,6 +44,13 @@ func (c *pendingCalls) begin() (uint64, <-chan unix.Errno) {
 	return c.last, c.results[c.last]
 }
 
+// any reports whether a call has no result yet.
+func (c *pendingCalls) any() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.results) > 0
+}
+
 // end delivers the result of a call, unless that has one.
 func (c *pendingCalls) end(call uint64, errno unix.Errno) {
 	c.mu.Lock()

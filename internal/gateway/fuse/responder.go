@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/host"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
@@ -69,6 +70,11 @@ type responder struct {
 	usage   *Usage
 	init    []byte // init is the kernel's INIT request.
 
+	memory   *budget.Pool
+	reads    *budget.Window // reads counts the buffers of large READs.
+	handled  atomic.Uint32  // handled counts requests.
+	nodesDue chan struct{}  // nodesDue wakes limitNodes.
+
 	cancel        context.CancelFunc // cancel ends raw.life.
 	stopWaits     context.CancelFunc // stopWaits ends raw.waits.
 	stopRecalls   context.CancelFunc // stopRecalls ends notices.telling.
@@ -90,6 +96,7 @@ type responder struct {
 func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	s := &responder{link: l, fence: o.fence, log: o.Log, stopNotifying: func() {}}
 	s.usage = cmp.Or(o.Usage, new(Usage))
+	s.memory, s.reads, s.nodesDue = o.Budget, o.Budget.Share(budget.MountRequests).NewWindow(windowFloor), make(chan struct{}, 1)
 	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), server: &notifier{send: l.notify, abandoned: make(chan struct{})}, f: f, root: o.Root, relayed: o.far, notices: newNotices(o.Log)}
 	r.life, s.cancel = context.WithCancel(context.Background())
 	r.waits, s.stopWaits = context.WithCancel(r.life)
@@ -224,7 +231,11 @@ func (s *responder) start() {
 			s.log.Warn("locks of other mounts not restored; mounting again", "err", err)
 			s.link.fail()
 		}
+		var pruning sync.WaitGroup
+		pruning.Go(func() { s.limitNodes(telling) })
 		r.tell(telling)
+		stop()
+		pruning.Wait()
 	}()
 }
 
@@ -239,6 +250,7 @@ func (s *responder) handle(p []byte) {
 		size = int(replySize(like, p))
 	}
 	s.usage.count(op, len(p)+min(size, maxTransfer))
+	s.noteRequest()
 	switch {
 	case size > maxTransfer || op == opInit:
 		s.link.reply(replyTo(requestID(p), unix.EINVAL, nil), nil)
@@ -250,6 +262,10 @@ func (s *responder) handle(p []byte) {
 	case readsFile(op) && s.raw.asks && s.raw.c.AwaitOtherReplays() != nil:
 		s.link.reply(replyTo(requestID(p), unix.EIO, nil), nil)
 	case op == opRead: // The data get a buffer of their own, which disks fill faster.
+		if size > largeRequest {
+			s.reads.Take(s.raw.ctx(), int64(size))
+			defer s.reads.Release(int64(size))
+		}
 		buf := host.Alloc(size)
 		s.answer(p, make([]byte, replyHeader), buf.Bytes())
 		buf.Release()

@@ -55,6 +55,7 @@ type remote struct {
 	over    chan struct{} // over is closed when Serve returns.
 
 	calls      pendingCalls
+	intake     intake
 	largeReads chan struct{} // This has an element for each running READ of more than farWrite bytes.
 
 	stopLocating func() // This returns once no request for locations runs or comes.
@@ -69,6 +70,7 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 		f: f, o: o, conn: conn, holds: map[uint64]uint64{}, largeReads: make(chan struct{}, maxLargeReads),
 		pausing: make(chan struct{}), stopped: make(chan struct{}), ended: make(chan struct{}), over: make(chan struct{}),
 	}
+	c.intake = newIntake(o.Budget)
 	c.pause = sync.OnceFunc(func() { close(c.pausing) })
 	if o.Usage != nil {
 		o.Usage.remote.Store(c)
@@ -174,9 +176,14 @@ func (c *remote) dispatch(p []byte) error {
 			return err
 		}
 	}
-	buf := host.Alloc(len(p))
+	buf, held := host.Alloc(len(p)), int64(0)
 	copy(buf.Bytes(), p)
+	if len(p) > smallRequest {
+		held = int64(buf.Cap())
+		c.admit(held)
+	}
 	c.requests.Go(func() {
+		defer c.intake.Release(held)
 		if readSize(buf.Bytes()) > farWrite {
 			c.largeReads <- struct{}{}
 			defer func() { <-c.largeReads }()
@@ -186,6 +193,15 @@ func (c *remote) dispatch(p []byte) error {
 		buf.Release()
 	})
 	return nil
+}
+
+// admit counts the buffer of a request. It does not wait while the result of a call may be queued behind that request.
+func (c *remote) admit(bytes int64) {
+	if c.calls.any() {
+		c.intake.Add(bytes)
+	} else {
+		c.intake.admit(bytes)
+	}
 }
 
 // begin starts a new mount with its INIT, or resumes that of a ticket.

@@ -8,12 +8,7 @@ func (f *FS) SessionsPortable() bool {
 	mounts, connected := f.mounts()
 	holds := 0
 	for _, c := range mounts {
-		for i := range c.holds {
-			shard := &c.holds[i]
-			shard.Lock()
-			holds += len(shard.m)
-			shard.Unlock()
-		}
+		holds += c.CountHeld()
 	}
 	return connected && len(mounts) <= maxParked && holds <= maxPortableHolds
 }

@@ -174,7 +174,7 @@ func (f *Mounts) serveVisit(ctx context.Context, conn net.Conn, visit *route.Loc
 	if o.Versions == nil && visit.Open != nil {
 		o.Versions = f.versions(o.Name, visit.Open)
 	}
-	o.Leaving = f.ctx.Done()
+	o.Leaving, o.Budget = f.ctx.Done(), f.env.Memory
 	o.Usage = usageOf(visit, conn)
 	defer allowFollowing(visit, path, o)()
 	return fuse.Serve(ctx, visit.Engine.(*fs.FS), conn, o)

@@ -248,7 +248,7 @@ func (f *Mounts) attach(ctx context.Context, m *fileMount, paused *fuse.Paused) 
 	var mount *fuse.Mount
 	if err == nil {
 		o := fuse.Options{Name: m.Name, Root: root, ReadOnly: r.ReadOnly, Flags: r.flags(), Place: f.place(m), Kernel: f.opts.Kernel, Log: f.log}
-		o.Usage, o.Exclusive, o.Memory = usageOf(stay, nil), fuse.IsExclusive(r.Flags), f.journals()
+		o.Usage, o.Exclusive, o.Memory, o.Budget = usageOf(stay, nil), fuse.IsExclusive(r.Flags), f.journals(), f.env.Memory
 		if stay.Open == nil { // a version, or a mirror
 			o.ReadOnly = true
 		} else {
