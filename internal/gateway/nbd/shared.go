@@ -2,6 +2,8 @@ package nbd
 
 import (
 	"sync/atomic"
+
+	"github.com/atollstore/atoll/internal/base/budget"
 )
 
 // A client of the same machine can have what it reads put into memory that it
@@ -35,6 +37,7 @@ type share struct {
 	mem   []byte
 	busy  [shareSlots]atomic.Bool
 	count *atomic.Int32 // of the server's shares
+	claim budget.Claim
 }
 
 // take turns a request for a read into the share into a READ with its place

@@ -10,16 +10,21 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 )
 
 // newShare makes shared memory and the file by which the client reaches it. The client can neither write nor truncate
 // the file.
-func newShare(count *atomic.Int32) (s *share, fd int, err error) {
+func newShare(count *atomic.Int32, memory *budget.Share) (s *share, fd int, err error) {
 	if count.Add(1) > maxShares {
 		count.Add(-1)
 		return nil, -1, fmt.Errorf("share memory with more than %d clients: %w", maxShares, atoll.ErrBusy)
 	}
-	s = &share{count: count}
+	s = &share{count: count, claim: memory.Claim()}
+	if !s.claim.TryWithin(shareSlots * slotBytes) {
+		s.free()
+		return nil, -1, fmt.Errorf("share memory: the server has none to spare: %w", atoll.ErrBusy)
+	}
 	fd, err = unix.MemfdCreate("nbd", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err == nil {
 		err = unix.Ftruncate(fd, shareSlots*slotBytes)
@@ -48,6 +53,7 @@ func (s *share) free() {
 	if s.mem != nil {
 		_ = unix.Munmap(s.mem)
 	}
+	s.claim.Release()
 	s.count.Add(-1)
 }
 
@@ -62,7 +68,7 @@ func (c *conn) optionShare(data []byte) error {
 	case !c.neg.structured || c.share != nil:
 		return c.replyError(optShare, repInvalid, "memory is shared once, after STRUCTURED_REPLY")
 	}
-	s, fd, err := newShare(&c.s.shares)
+	s, fd, err := newShare(&c.s.shares, c.s.o.Memory.Share(budget.NBDShared))
 	if err != nil {
 		return c.replyFailure(optShare, err)
 	}
