@@ -32,13 +32,11 @@ type file struct {
 	// of it. Nobody waits for it.
 	still sync.RWMutex
 
-	mu    sync.Mutex // guards the fields below
-	visit *Visit     // for which ino was found
-	ino   uint64
-	list  []*mimei.FileInfo // of a directory, what MFReaddir has not given yet
-	begun bool
-	ended bool // the caller of MFReaddir knows that nothing is left
-	typed bool // it may have a mark of MFSetObject
+	mu     sync.Mutex // guards the fields below
+	visit  *Visit     // for which ino was found
+	ino    uint64
+	unread unread
+	typed  bool // it may have a mark of MFSetObject
 }
 
 // contentName is the one file in the medium of a File.
@@ -589,34 +587,6 @@ func (h *handle) mimeType(ctx context.Context, t tree, ino uint64) (string, erro
 		return "application/octet-stream", err
 	}
 	return http.DetectContentType(p), err
-}
-
-// MFReaddir returns the next count entries of a directory in the order of their
-// names, all that are left if count is not positive. At the end there are none, but
-// a count of 0 then lists the whole directory again.
-func (c calls) MFReaddir(ctx context.Context, fsid string, count ...int) ([]*mimei.FileInfo, error) {
-	h, t, ino, err := c.s.file(ctx, fsid, false)
-	if err != nil {
-		return nil, err
-	}
-	f := h.file
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	again := f.ended && len(count) > 0 && count[0] == 0
-	if !f.begun || again {
-		if f.list, err = t.page(ctx, ino, "", 0); err != nil {
-			return nil, err
-		}
-		f.begun = true
-	}
-	n := len(f.list)
-	f.ended = len(count) == 0 || count[0] <= 0 || count[0] > n
-	if len(count) > 0 && count[0] > 0 {
-		n = min(n, count[0])
-	}
-	out := f.list[:n:n]
-	f.list = f.list[n:]
-	return out, nil
 }
 
 // maxEntries bounds the directories that are read whole.

@@ -24,6 +24,8 @@ type handle struct {
 	file    *file // nil of a database
 	trusted bool  // of another server, which has looked at the rights
 
+	unreadBytes int64 // The file's unread entries count this much. Service.mu guards the field.
+
 	mu sync.Mutex // guards the fields below
 	tx *db.Txn
 	// away is the visit at another server in which a transaction is open.
@@ -104,6 +106,7 @@ func (s *Service) endHandle(ctx context.Context, h *handle) bool {
 	delete(s.mu.ofGuests, h.id)
 	delete(h.session.handles, h.id)
 	s.giveBack(h)
+	s.dropUnread(h)
 	s.mu.Unlock()
 	if open {
 		h.close(ctx)

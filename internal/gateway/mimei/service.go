@@ -43,6 +43,8 @@ type Options struct {
 	Memory *budget.Share
 	// AnonymousMemory is for large requests that show no user's session; Memory if nil.
 	AnonymousMemory *budget.Share
+	// ListingMemory is for the entries that MFReaddir keeps between calls. If it is nil, they have a fixed limit.
+	ListingMemory *budget.Share
 	// AnyLocked reports whether Backend.Lock has locked a medium that is open here. If no
 	// server has the sessions then, this one takes them to recover the import. It may be nil.
 	AnyLocked func() bool
@@ -61,6 +63,7 @@ type Service struct {
 	tries     tries
 	memory    *budget.Share
 	anonymous *budget.Share
+	listings  *budget.Part
 	seal      cipher.AEAD // of tickets
 	system    *seat       // the database with what is known of all media
 
@@ -100,6 +103,7 @@ func Open(o Options) *Service {
 	}
 	s.memory = cmp.Or(o.Memory, budget.NewShare(budget.MiMei, defaultMemory))
 	s.anonymous = cmp.Or(o.AnonymousMemory, s.memory)
+	s.listings = cmp.Or(o.ListingMemory, budget.NewCacheShare(budget.MiMeiListings, defaultMemory)).Join(nil)
 	s.clock = clock.OrMachine(o.Clock)
 	s.seal = newSeal()
 	s.functions = functions(calls{s})

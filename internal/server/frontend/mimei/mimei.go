@@ -63,6 +63,7 @@ func New(cfg Config) *Frontend { return &Frontend{cfg: cfg} }
 // has none, and does what other servers need of the media that are open here.
 func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	o := mimei.Options{Backend: NewBackend(env), Memory: env.Memory.Share(budget.MiMei), AnonymousMemory: env.Memory.Share(budget.MiMeiAnonymous), Log: env.Log}
+	o.ListingMemory = env.Memory.Share(budget.MiMeiListings)
 	o.Clock = env.Catalog.Clock()
 	if env.Gateway {
 		o.AnyLocked = env.Media.AnyImportLocked
