@@ -161,6 +161,11 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 	return refuseTricks(announceFencing(o, public)), refuseTricks(announceFencing(o, private))
 }
 
+// IsControl reports whether a request is a call of the control API, a health check or a request for metrics.
+func IsControl(r *http.Request) bool {
+	return strings.HasPrefix(r.URL.Path, "/atoll.v1.") || r.URL.Path == "/healthz" || r.URL.Path == "/metrics"
+}
+
 // refuseTricks refuses addresses with "." or ".." in them: the mux would send their
 // clients to where these lead.
 func refuseTricks(next http.Handler) http.Handler {

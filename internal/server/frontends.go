@@ -56,7 +56,7 @@ func (s *Server) startFrontends(ctx, _ context.Context) error {
 		}
 		s.home.Identity.Supply(supplied)
 	}
-	listeners := listen.NewSet(listen.Options{Net: s.self.Net, Members: s.members, TLS: listen.AllowTLS12(s.home.Identity.OpenTLS()), MaxConnections: s.cfg.MaxConnections, Log: s.log})
+	listeners := listen.NewSet(listen.Options{Net: s.self.Net, Members: s.members, TLS: listen.AllowTLS12(s.home.Identity.OpenTLS()), MaxConnections: s.cfg.MaxConnections, Memory: s.memory, Log: s.log})
 	s.onStop(listeners.Close)
 	s.env = &frontend.Env{
 		Router: s.router, Auth: s.logins, Listen: listeners, Memory: s.memory, Control: frontend.NewControl(s.control), Media: s.volumes, Catalog: s.cat,

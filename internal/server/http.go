@@ -31,7 +31,7 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 		return api.WithHint(fmt.Errorf("api: %w", err), "is another server running? --listen HOST:PORT chooses another address")
 	}
 	s.apiAddr = l.Addr().String()
-	s.serveHTTP(l, tcp)
+	s.serveHTTP(l, l.LimitRequests(tcp, api.IsControl))
 	sockets := []string{s.Socket()}
 	if err := os.MkdirAll(api.RuntimeDir(), 0o700); err == nil && api.CheckPrivate(api.RuntimeDir()) == nil {
 		sockets = append(sockets, api.DefaultSocket())

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -41,20 +42,21 @@ func (s *Set) greetHTTP(ctx context.Context, l *Listener, raw net.Conn) (c net.C
 		s.refusePlainHTTP(l, c)
 		return nil, fmt.Errorf("plain text beyond loopback: %w", atoll.ErrDenied)
 	}
-	if len(state.PeerCertificates) > 0 && pki.IsServer(state.PeerCertificates[0]) || l.limit.admit(counted) {
+	counted.ofServer = len(state.PeerCertificates) > 0 && pki.IsServer(state.PeerCertificates[0])
+	if counted.ofServer || l.limit.admit(counted) {
 		counted.id = s.conns.add(raw)
 		return c, nil
 	}
 	if state.NegotiatedProtocol != "h2" {
-		refuse(c, l.limit.max)
+		l.refuse(c)
 	}
 	return nil, errors.Join(atoll.ErrUnavailable, c.Close())
 }
 
 // refuse tells a client of HTTP/1 that the server has too many connections.
-func refuse(c net.Conn, limit int) {
-	body := fmt.Sprintf(`{"code":"unavailable","message":"the server has %d busy connections, which is its --max-connections"}`, limit)
-	answer(c, http.StatusServiceUnavailable, "Retry-After: 1\r\nContent-Type: application/json", body)
+func (l *Listener) refuse(c net.Conn) {
+	contentType, body := l.unavailable(fmt.Sprintf("the server has %d busy connections, which is all that its --max-connections and --memory allow", l.limit.max))
+	answer(c, http.StatusServiceUnavailable, "Retry-After: 1\r\nContent-Type: "+contentType, body)
 }
 
 // answer replies to a request of HTTP/1 without parsing it.
@@ -86,7 +88,7 @@ func (l *Listener) ConnContext(ctx context.Context, c net.Conn) context.Context 
 	if counted == nil {
 		return ctx
 	}
-	ctx = context.WithValue(ctx, connIDKey{}, counted.id)
+	ctx = context.WithValue(context.WithValue(ctx, connIDKey{}, counted.id), httpConnKey{}, counted)
 	return api.OnAuthenticated(ctx, sync.OnceFunc(func() {
 		l.limit.update(counted, func() { counted.authenticated = true })
 	}))
@@ -135,7 +137,7 @@ func (l *limiter) admit(c *httpConn) (admitted bool) {
 		_ = evicted.Conn.Close() // The reader notices the close.
 	}
 	if warn {
-		l.log.Warn("connections refused; raise --max-connections or close clients", "addr", c.LocalAddr().String(), "limit", l.max)
+		l.log.Warn("connections refused; raise --max-connections or --memory, or close clients", "addr", c.LocalAddr().String(), "limit", l.max)
 	}
 	return admitted
 }
@@ -147,7 +149,7 @@ func (l *limiter) update(c *httpConn, change func()) {
 	change()
 	l.unlist(c)
 	if c.counted && !(c.busy && c.authenticated) {
-		c.listed = l.mu.evictable.PushBack(c)
+		c.listed, c.listedAt = l.mu.evictable.PushBack(c), time.Now()
 	}
 }
 
@@ -176,9 +178,14 @@ type httpConn struct {
 	table *connTable
 	id    ConnID
 
+	ofServer    bool         // The peer is another server.
+	requests    atomic.Int32 // This many of its requests count against Set.running.
+	limitUnsent sync.Once
+
 	// limit.mu guards these fields.
 	counted, busy, authenticated bool
 	listed                       *list.Element
+	listedAt                     time.Time
 }
 
 // NetConn returns the connection below.

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/base/host"
 )
 
@@ -48,7 +49,9 @@ type Options struct {
 	TLS *tls.Config
 	// MaxConnections limits the clients of each gateway.
 	MaxConnections int
-	Log            *slog.Logger
+	// Memory limits the connections and the running requests of HTTP. It may be nil.
+	Memory *budget.Pool
+	Log    *slog.Logger
 }
 
 // Set holds the listeners of a server. Its methods may be called concurrently.
@@ -57,7 +60,12 @@ type Set struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	conns  connTable
-	mu     struct {
+
+	running      chan struct{} // This has an element for each running HTTP request. It is nil without a budget.
+	waiting      atomic.Int32  // This many requests wait for running.
+	strangerTime time.Duration // A request without a login may keep others waiting for this long.
+
+	mu struct {
 		sync.Mutex
 		public   []*Listener
 		watchers []func(context.Context, DeadConns)
@@ -67,7 +75,10 @@ type Set struct {
 // NewSet returns a set without listeners for clients. It disconnects dead peers until Close.
 func NewSet(o Options) *Set {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Set{o: o, cancel: cancel}
+	s := &Set{o: o, cancel: cancel, strangerTime: budget.StallTime}
+	if o.Memory != nil {
+		s.running = make(chan struct{}, o.Memory.MaxRequests())
+	}
 	if _, kernel := o.Net.(host.TCP); kernel {
 		s.wg.Go(func() { s.disconnectDeadPeers(ctx) })
 	}
@@ -102,11 +113,14 @@ func (s *Set) Adopt(socket net.Listener, t Transport) *Listener {
 }
 
 func (s *Set) serve(socket net.Listener, t Transport, p Policy) *Listener {
-	l := &Listener{Policy: p, transport: t, acceptor: newAcceptor(socket, s.o.Log), out: newChanListener(socket.Addr())}
+	l := &Listener{Policy: p, set: s, transport: t, acceptor: newAcceptor(socket, s.o.Log), out: newChanListener(socket.Addr())}
 	h := handshake{timeout: clientHandshakeTimeout, maxPending: maxClientHandshakes}
 	switch {
 	case t == HTTP || t == S3:
 		l.limit = &limiter{max: s.o.MaxConnections, log: s.o.Log}
+		if s.o.Memory != nil {
+			l.limit.max = min(l.limit.max, s.o.Memory.MaxConnections())
+		}
 		h.run = func(ctx context.Context, c net.Conn) (net.Conn, error) { return s.greetHTTP(ctx, l, c) }
 	case t == TLS && p.TLS:
 		h.run = s.greetTLS
@@ -145,6 +159,7 @@ type Listener struct {
 	// Policy is that of the address, with the default choice of login.
 	Policy Policy
 
+	set      *Set
 	acceptor *acceptor
 	out      *Queue
 	limit    *limiter // limit is set only for HTTP and S3.

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -92,7 +93,8 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	f.stop = stop
 	if public != nil {
 		f.addr = public.Addr().String()
-		f.serve(ctx, public, &http.Server{ConnState: public.ConnState, ConnContext: public.ConnContext}, f.gateway.ServeHTTP)
+		limited := public.LimitRequests(f.gateway, isHealthCheck)
+		f.serve(ctx, public, &http.Server{ConnState: public.ConnState, ConnContext: public.ConnContext}, limited.ServeHTTP)
 	}
 	f.serve(ctx, peerListener{env.Listen.Peer(ALPN)}, &http.Server{ConnContext: withOrigin}, f.gateway.ServePeer)
 	env.Registry.MustRegister(f.gateway.Collectors()...)
@@ -101,6 +103,12 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	f.wg.Go(func() { f.expireUntil(ctx) })
 	f.wg.Go(func() { backend{f}.bindOldKeys(ctx) })
 	return nil
+}
+
+// isHealthCheck reports whether a request is a probe, which a busy server must answer too.
+func isHealthCheck(r *http.Request) bool {
+	probed := r.URL.Path == "/healthz" || strings.HasPrefix(r.URL.Path, "/minio/health/")
+	return probed && r.ContentLength == 0 && r.Header.Get("Authorization") == ""
 }
 
 func (f *Frontend) serve(ctx context.Context, l net.Listener, srv *http.Server, handle http.HandlerFunc) {
