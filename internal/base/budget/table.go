@@ -39,6 +39,7 @@ const (
 	Replication   Name = "replication"
 	NBDShared     Name = "nbd-shared"
 	MiMeiListings Name = "mimei-listings"
+	Compactions   Name = "compactions"
 )
 
 type kind int
@@ -93,6 +94,7 @@ func table() []row {
 		{Replication, cache, 20},   // This covers other servers' requests to this server's disks. Their senders wait.
 		{NBDShared, cache, 10},     // This covers memory that local clients read from. Without it they use their sockets.
 		{MiMeiListings, cache, 10}, // This covers entries that MFReaddir has not returned yet.
+		{Compactions, cache, 15},   // This covers the buffers of Pebble's compactions, which wait for it.
 		// Imports covers the records that imports sort. They are written out only as more arrive, so the limit is
 		// what requests and buffers always leave.
 		{Imports, cache, 12},

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
@@ -57,6 +58,7 @@ func OpenIndex(ctx context.Context, vol *volume.Volume, o IndexOptions) (*Index,
 		}
 	}
 	x := &Index{fs: fs, readOnly: vol.ReadOnly(), failure: fs.failure}
+	x.scheduler.memory = vol.Memory().Share(budget.Compactions)
 	if err := x.open(fs, o); err != nil {
 		return nil, joined(err, fs.Close(ctx))
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 )
 
 // openStore is pebble.Open as all media want it, for keys whose first byte tells what they
@@ -83,6 +84,11 @@ type scheduler struct {
 	db       pebble.DBForCompaction
 	granting sync.WaitGroup
 
+	memory  *budget.Share   // All stores share it; see compactionmemory.go. It may be nil.
+	release func()          // If set, this gives back the memory of the turn. Whoever has the turn uses the field.
+	open    context.Context // Unregister cancels this context.
+	cancel  context.CancelFunc
+
 	mu      sync.Mutex
 	busy    bool
 	refused bool // one has asked since
@@ -108,12 +114,16 @@ func (s *scheduler) resume() {
 	}
 }
 
-func (s *scheduler) Register(_ int, db pebble.DBForCompaction) { s.db = db }
+func (s *scheduler) Register(_ int, db pebble.DBForCompaction) {
+	s.db = db
+	s.open, s.cancel = context.WithCancel(context.Background())
+}
 
 func (s *scheduler) Unregister() {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
+	s.cancel()
 	s.granting.Wait()
 }
 
@@ -125,12 +135,27 @@ func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 		return false, nil
 	}
 	s.busy = true
+	if !s.tryMemory() {
+		s.granting.Go(s.awaitMemory)
+		return false, nil
+	}
 	return true, s
 }
 
 // Done passes the turn on to a compaction that waits. Pebble does not ask again for that one.
 func (s *scheduler) Done() {
+	s.releaseMemory() // The other stores get theirs first.
+	s.pass()
+}
+
+// pass offers the turn to Pebble, or frees it. The caller has the turn.
+func (s *scheduler) pass() {
 	for first := true; s.offer(first); first = false {
+		if !s.tryMemory() {
+			s.granting.Go(s.awaitMemory)
+			s.granting.Done()
+			return
+		}
 		taken := s.db.Schedule(s)
 		s.granting.Done()
 		if taken {
@@ -146,6 +171,8 @@ func (s *scheduler) offer(anyway bool) bool {
 	s.busy, s.refused = (anyway || s.refused) && s.running && !s.closed, false
 	if s.busy {
 		s.granting.Add(1)
+	} else {
+		s.releaseMemory()
 	}
 	return s.busy
 }

@@ -211,6 +211,9 @@ func (v *Volume) Size() int64 { return v.size.Load() }
 // ReadOnly reports whether writes are refused.
 func (v *Volume) ReadOnly() bool { return v.opts.ReadOnly }
 
+// Memory returns the budget that the volume draws on, which may be nil.
+func (v *Volume) Memory() *budget.Pool { return v.opts.Memory }
+
 // Mode returns when writes are acknowledged.
 func (v *Volume) Mode() Mode { return v.opts.Mode }
 
