@@ -118,7 +118,6 @@ func TestRequestsWaitForTheirWindows(t *testing.T) {
 
 // Many writers and readers of both kinds of mount finish with the least memory.
 func TestMountsWorkWithoutMemory(t *testing.T) {
-	tiertest.Standard(t)
 	pool := budget.New(budget.MinMemory)
 	pool.Share(budget.MountRequests).Resize(1)
 	f, near := mountedWith(t, newVolume(t), fs.Options{ReadLeases: always}, Options{Budget: pool})
