@@ -148,7 +148,7 @@ func (l *limiter) update(c *httpConn, change func()) {
 	defer l.mu.Unlock()
 	change()
 	l.unlist(c)
-	if c.counted && !(c.busy && c.authenticated) {
+	if c.counted && !(c.busy && c.authenticated) && c.waiting == 0 {
 		c.listed, c.listedAt = l.mu.evictable.PushBack(c), time.Now()
 	}
 }
@@ -185,6 +185,7 @@ type httpConn struct {
 	// limit.mu guards these fields.
 	counted, busy, authenticated bool
 	listed                       *list.Element
+	waiting                      int // This many of its requests wait for Set.running.
 	listedAt                     time.Time
 }
 

@@ -14,10 +14,10 @@ import (
 // a server together run only as many as its memory allows.
 
 const (
-	// maxWaitingBody is the largest body with which a request may wait. A larger one would fill its socket's buffer.
-	maxWaitingBody = 16 << 10
 	// For each running request maxWaiting may wait. That leaves a quarter of a port's connections for control calls.
 	maxWaiting = 2
+	// A request with more than smallBody fills its socket's buffer, so it waits only in the first quarter of that queue.
+	smallBody = 16 << 10
 	// drainTime is how long the body of a refused request is discarded. Closing with unread data could destroy the reply.
 	drainTime = time.Second
 )
@@ -40,7 +40,7 @@ func (l *Listener) LimitRequests(next http.Handler, exempt func(*http.Request) b
 			next.ServeHTTP(w, r)
 			return
 		}
-		if !s.beginRequest(r) {
+		if !s.beginRequest(c, r) {
 			l.refuseRequest(w, r)
 			return
 		}
@@ -56,20 +56,26 @@ func (l *Listener) LimitRequests(next http.Handler, exempt func(*http.Request) b
 }
 
 // beginRequest reports whether a request may run, and then counts it.
-func (s *Set) beginRequest(r *http.Request) bool {
+func (s *Set) beginRequest(c *httpConn, r *http.Request) bool {
 	select {
 	case s.running <- struct{}{}:
 		return true
 	default:
 	}
-	replaces, small := s.evictStranger(), r.ContentLength >= 0 && r.ContentLength <= maxWaitingBody
-	if !replaces && !small {
-		return false
+	replaces, large := s.evictStranger(), r.ContentLength < 0 || r.ContentLength > smallBody
+	places := maxWaiting * cap(s.running)
+	if large {
+		places /= 4
 	}
 	defer s.waiting.Add(-1)
-	if int(s.waiting.Add(1)) > maxWaiting*cap(s.running) {
+	if int(s.waiting.Add(1)) > places && !replaces {
 		return false
 	}
+	if large {
+		defer s.o.Memory.CountHelper(budget.SocketBytes)()
+	}
+	c.limit.update(c, func() { c.waiting++ }) // The request has had no chance to log in, so it must not be evicted.
+	defer c.limit.update(c, func() { c.waiting-- })
 	timeout := time.NewTimer(budget.MaxWait)
 	defer timeout.Stop()
 	select {

@@ -16,15 +16,17 @@ import (
 	"github.com/atollstore/atoll/internal/base/host"
 )
 
-// limitedPort is an S3 port that runs one request at a time. Those for /user and /stranger run until they are released.
+const portConnections = 20
+
+// limitedPort is an S3 port that runs few requests at a time. Those for /user and /stranger run until they are released.
 type limitedPort struct {
 	*Listener
 	begun, release chan struct{}
 }
 
-func newLimitedPort(t *testing.T, strangerTime time.Duration) limitedPort {
-	l := listener(t, S3, Policy{}, 100)
-	l.set.running, l.set.strangerTime = make(chan struct{}, 1), strangerTime
+func newLimitedPort(t *testing.T, running int, strangerTime time.Duration) limitedPort {
+	l := listener(t, S3, Policy{}, portConnections)
+	l.set.running, l.set.strangerTime = make(chan struct{}, running), strangerTime
 	p := limitedPort{l, make(chan struct{}), make(chan struct{})}
 	handler := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/user" {
@@ -53,6 +55,13 @@ func (p limitedPort) send(t *testing.T, path, headers string, bodyBytes int) net
 	return c
 }
 
+// waitingConns returns how many connections cannot be evicted, beyond those of running requests.
+func (p limitedPort) waitingConns() int {
+	p.limit.mu.Lock()
+	defer p.limit.mu.Unlock()
+	return min(p.limit.mu.open-p.limit.mu.evictable.Len()-len(p.set.running), int(p.set.waiting.Load()))
+}
+
 func wantReply(t *testing.T, c net.Conn, status int, text string) {
 	t.Helper()
 	r, err := http.ReadResponse(bufio.NewReader(c), nil)
@@ -65,30 +74,42 @@ func wantReply(t *testing.T, c net.Conn, status int, text string) {
 }
 
 func TestRunningRequestsAreLimited(t *testing.T) {
-	p := newLimitedPort(t, time.Hour)
-	running := p.send(t, "/user", "", 0)
-	<-p.begun
-	wantReply(t, p.send(t, "/", "Upgrade: h2c\r\n", maxWaitingBody+1), http.StatusServiceUnavailable, "<Code>SlowDown</Code>")
-	waiting := []net.Conn{p.send(t, "/", "", 0), p.send(t, "/", "", maxWaitingBody)}
-	for deadline := time.Now().Add(patience); p.set.waiting.Load() < maxWaiting; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("small requests do not wait")
+	p := newLimitedPort(t, 2, time.Hour)
+	var admitted []net.Conn
+	for range 2 {
+		admitted = append(admitted, p.send(t, "/user", "", 0))
+		<-p.begun
+	}
+	wait := func(bodyBytes int) {
+		admitted = append(admitted, p.send(t, "/", "", bodyBytes))
+		for deadline := time.Now().Add(patience); p.waitingConns() < len(admitted)-2; time.Sleep(time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatalf("a request of %d bytes does not wait", bodyBytes)
+			}
 		}
+	}
+	wait(smallBody + 1)
+	wantReply(t, p.send(t, "/", "Upgrade: h2c\r\n", smallBody+1), http.StatusServiceUnavailable, "<Code>SlowDown</Code>")
+	for range 3 {
+		wait(smallBody)
 	}
 	wantReply(t, p.send(t, "/", "", 0), http.StatusServiceUnavailable, "--memory")
 	wantReply(t, p.send(t, "/atoll.v1.ClusterService/GetStatus", "", 0), http.StatusOK, "")
 	wantReply(t, p.send(t, "/", "Upgrade: websocket\r\n", 0), http.StatusOK, "")
+	for range 2 * portConnections {
+		wantReply(t, p.send(t, "/healthz", "", 0), http.StatusOK, "") // Idle connections make way, and waiting ones stay.
+	}
 	close(p.release)
-	for _, c := range append(waiting, running) {
+	for _, c := range admitted {
 		wantReply(t, c, http.StatusOK, "")
 	}
 }
 
 func TestStrangersKeepNobodyOut(t *testing.T) {
-	p := newLimitedPort(t, 0)
+	p := newLimitedPort(t, 1, 0)
 	stranger := p.send(t, "/stranger", "", 0)
 	<-p.begun
-	wantReply(t, p.send(t, "/", "", maxWaitingBody+1), http.StatusOK, "")
+	wantReply(t, p.send(t, "/", "", smallBody+1), http.StatusOK, "")
 	wantClosed(t, stranger, "the stranger's connection")
 }
 
