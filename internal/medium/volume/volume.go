@@ -188,6 +188,7 @@ func Open(ctx context.Context, s Store, o Options) (*Volume, error) {
 		v.wb = newWriteback(v)
 		v.wg.Go(v.wb.run)
 	}
+	v.pages.allowEviction(v.isChanging)
 	if n := len(v.hist.queue); n > 0 { // found in the log
 		v.hist.keeps = n
 		v.ckpt <- struct{}{}
@@ -209,6 +210,9 @@ func (v *Volume) Size() int64 { return v.size.Load() }
 
 // ReadOnly reports whether writes are refused.
 func (v *Volume) ReadOnly() bool { return v.opts.ReadOnly }
+
+// Memory returns the budget that the volume draws on, which may be nil.
+func (v *Volume) Memory() *budget.Pool { return v.opts.Memory }
 
 // Mode returns when writes are acknowledged.
 func (v *Volume) Mode() Mode { return v.opts.Mode }
