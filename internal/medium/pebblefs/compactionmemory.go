@@ -14,12 +14,13 @@ const (
 	// compactionBytes allows for the buffers of the tables that a compaction reads and writes.
 	compactionBytes = 6 << 20
 	// compactionTurn is how long a compaction keeps others waiting at most. Its medium may hang.
-	compactionTurn = 10 * time.Second
+	compactionTurn = 3 * time.Second
 )
 
-// tryMemory reports whether the turn has its memory, which it takes if that needs no waiting.
+// tryMemory reports whether the turn has its memory, which it takes if that needs no waiting. A store whose last
+// compaction has failed takes no turn, because it would probably hang and keep the others waiting.
 func (s *scheduler) tryMemory() bool {
-	if s.memory == nil || s.release != nil {
+	if s.memory == nil || s.release != nil || s.failing.Load() {
 		return true
 	}
 	claim := s.memory.Claim()

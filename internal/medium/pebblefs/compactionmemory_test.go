@@ -54,6 +54,9 @@ func TestCompactionsTakeTurnsForMemory(t *testing.T) {
 		want("after a paused store's turn", "1110100")
 		time.Sleep(compactionTurn)
 		want("when two hang", "1110111")
+		stores[0].failing.Store(true)
+		stores[0].Done()
+		want("after a failure", "2110111")
 		for i := range stores {
 			stores[i].Unregister()
 		}

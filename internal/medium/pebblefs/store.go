@@ -6,6 +6,7 @@ import (
 	"math"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -86,6 +87,7 @@ type scheduler struct {
 
 	memory  *budget.Share   // All stores share it; see compactionmemory.go. It may be nil.
 	release func()          // If set, this gives back the memory of the turn. Whoever has the turn uses the field.
+	failing atomic.Bool     // The last compaction has failed.
 	open    context.Context // Unregister cancels this context.
 	cancel  context.CancelFunc
 

@@ -92,6 +92,7 @@ func (x *Index) listener() *pebble.EventListener {
 				u.retryAt.Store(time.Now().Add(pause).UnixNano())
 				x.scheduler.pause()
 			}
+			x.scheduler.failing.Store(u.failures.Load() > 0)
 			u.wake()
 		},
 		BackgroundError: func(err error) {

@@ -169,6 +169,9 @@ func (t *tree) abandon(v *version) {
 			continue
 		}
 		cur.dirty = true
+		if cur.birth != t.epoch {
+			t.dirtyNodes++
+		}
 		for k, l := range fn.kids {
 			if l == nil || !l.dirty || l.birth > v.epoch {
 				continue

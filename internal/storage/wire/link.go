@@ -113,6 +113,7 @@ func (l *link) gone(c *conn, made bool, cause error) {
 	defer l.mu.Unlock()
 	if l.mu.conn == c {
 		l.mu.conn = nil
+		l.offered.Store(0) // The next server may be of a release that makes no offers.
 	}
 	if made {
 		l.mu.fails, l.mu.cause = 0, nil

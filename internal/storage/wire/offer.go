@@ -68,14 +68,20 @@ func (c *session) offerPart(parts int64) {
 }
 
 // AppendWindow returns how many bytes of appends the node's server wants in flight from this process, or 0 if it has
-// named no limit. Appends get half of its offer, and other large requests the rest. Append does not enforce this.
-func (c *Client) AppendWindow() int { return int(c.links[0].offered.Load() / 2) }
+// named no limit. Appends get half of its offers, and other large requests the rest. Append does not enforce this.
+func (c *Client) AppendWindow() (bytes int) {
+	for _, l := range c.links {
+		bytes += int(l.offered.Load() / 2)
+	}
+	return bytes
+}
 
 // bulkWeight returns how much of bulkWindow a request takes. That is more than its size if the server offers less.
+// Four requests always fit, so that one to a hanging disk does not hold up those to the others.
 func (l *link) bulkWeight(size int64) int64 {
 	window := l.offered.Load() / 2
 	if window == 0 || window >= bulkWindow {
 		return size
 	}
-	return min(size*bulkWindow/window, bulkWindow)
+	return max(min(size*bulkWindow/window, bulkWindow/4), size)
 }

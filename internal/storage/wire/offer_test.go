@@ -64,3 +64,14 @@ func TestOffersDivideMemory(t *testing.T) {
 		read(clients[0])
 	})
 }
+
+func TestOffersOfSeveralLinks(t *testing.T) {
+	c := &Client{links: []*link{{}, {}}}
+	c.links[1].offered.Store(minOffer)
+	if got := c.AppendWindow(); got != minOffer/2 {
+		t.Errorf("with an offer on the second link alone, the window has %d bytes", got)
+	}
+	if weight := c.links[1].bulkWeight(1 << 20); weight > bulkWindow/4 {
+		t.Errorf("at the least offer, one read takes %d of %d bytes", weight, bulkWindow)
+	}
+}
