@@ -44,6 +44,12 @@ func (s *Server) Commands(ctx context.Context) (count int64, took time.Duration,
 	return sum.calls, sum.time, err
 }
 
+// Ping returns when the event loop has answered. It fails with atoll.ErrTimeout if ctx ends first.
+func (s *Server) Ping(ctx context.Context) error {
+	_, err := inLoop(ctx, s, func() bool { return true })
+	return err
+}
+
 // inLoop returns the result of fn, which runs in the loop.
 func inLoop[T any](ctx context.Context, s *Server, fn func() T) (none T, err error) {
 	result := make(chan T, 1)

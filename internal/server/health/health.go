@@ -68,6 +68,7 @@ type Options struct {
 	Replicas     int    // Replicas is the default for new media; 0 derives it from the node count.
 	ExternalEtcd bool
 	OpenGateways func() []OpenGateway
+	PingRedis    func(context.Context) error
 	Demo         bool
 }
 
@@ -104,6 +105,7 @@ type Monitor struct {
 		media       []catalog.Problem
 		webhook     []catalog.Problem
 		clocks      []catalog.Problem
+		redis       []catalog.Problem
 	}
 }
 
@@ -119,6 +121,7 @@ func (s *Monitor) Start(ctx context.Context) (stop func() error) {
 		periodic.Loop(monitorEvery, s.KeepAllReplicas),
 		periodic.Loop(controllersEvery, s.checkControllers),
 		periodic.Loop(monitorEvery, (&clockWatcher{s: s}).step),
+		periodic.Loop(redisProbeEvery, s.checkRedis),
 		job("check the gateways", s.checkGateways),
 		s.membership.KeepGatewayRecord,
 		job("revise replica counts", NewReplicaAudit(s).step),
@@ -163,7 +166,7 @@ func (s *Monitor) ownProblems() []catalog.Problem {
 	jobs := s.jobProblems(host)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return controller.Summarize(slices.Concat(catalogProblems(s.mu.etcd, st.Fullness), s.mu.controllers, s.mu.gateways, more, s.mu.media, s.mu.webhook, s.mu.clocks, jobs)).Problems
+	return controller.Summarize(slices.Concat(catalogProblems(s.mu.etcd, st.Fullness), s.mu.controllers, s.mu.gateways, more, s.mu.media, s.mu.webhook, s.mu.clocks, s.mu.redis, jobs)).Problems
 }
 
 // jobProblems lists the background jobs that keep failing, unless an unusable catalog explains that.

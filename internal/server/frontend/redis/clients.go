@@ -27,3 +27,6 @@ func (s *Frontend) Commands(ctx context.Context) (catalog.Operations, error) {
 	count, took, err := s.gateway.Commands(ctx)
 	return catalog.Operations{Count: count, Took: took}, err
 }
+
+// Ping returns when the gateway's event loop has answered.
+func (s *Frontend) Ping(ctx context.Context) error { return s.gateway.Ping(ctx) }
