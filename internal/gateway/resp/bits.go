@@ -216,9 +216,19 @@ func (c *conn) bitop(tx *db.Tx, a [][]byte) {
 		return
 	}
 	out := make(db.Value, 1+longest)
-	copy(out[1:], sources[0])
-	for i := range longest {
-		p := &out[1+i]
+	tx.Compute(longest/bitopBytesPerStep*len(sources), func() { combineBits(op, out[1:], sources) })
+	tx.Set(a[2], out, false)
+	c.int(int64(longest))
+}
+
+// bitopBytesPerStep is how many bytes BITOP combines in a step of db.Tx.Compute.
+const bitopBytesPerStep = 64
+
+// combineBits fills out with the result of BITOP.
+func combineBits(op, out []byte, sources [][]byte) {
+	copy(out, sources[0])
+	for i := range out {
+		p := &out[i]
 		if is(op, "not") {
 			*p = ^*p
 		}
@@ -237,8 +247,6 @@ func (c *conn) bitop(tx *db.Tx, a [][]byte) {
 			}
 		}
 	}
-	tx.Set(a[2], out, false)
-	c.int(int64(longest))
 }
 
 // field is one operation of BITFIELD.

@@ -33,6 +33,8 @@ const (
 	onData      // works on keys, and runs no script
 	unbounded   // see limitFlags
 	yields      // writes, and answers with a stored value
+	streams     // has a reply that can be streamed (streaming.go)
+	fast        // see fastFlags
 )
 
 // command is a command of Redis.
@@ -201,16 +203,25 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	if c.tracker != nil {
 		c.tracker.beforeCommands(tx, d)
 	}
-	if cmd.needsRollback(need, a) {
-		c.runIfFits(tx, need, func() { c.execute(cmd, tx, a) })
+	if c.needsJob(cmd, need, a) {
+		c.runAsJob(cmd, tx, need, a)
 	} else {
-		c.execute(cmd, tx, a)
+		c.runInTurn(cmd, tx, need, a)
 	}
 	if c.tracker != nil && !c.away {
 		c.tracker.afterCommands(d)
 	}
 	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
 		c.l.serve(c.l.at)
+	}
+}
+
+// runInTurn runs a command that has been admitted.
+func (c *conn) runInTurn(cmd *command, tx *db.Tx, need demand, a [][]byte) {
+	if cmd.needsRollback(need, a) {
+		c.runIfFits(tx, need, func() { c.execute(cmd, tx, a) })
+	} else {
+		c.execute(cmd, tx, a)
 	}
 }
 
@@ -226,7 +237,10 @@ func (c *conn) resume(cmd *command, a [][]byte) {
 		c.leave()
 		return
 	}
+	c.mem.request = a[0]
 	c.call(cmd, a)
+	c.mem.request = nil
+	c.repeatWithMemory(a)
 }
 
 // cloneAll makes arguments outlive the buffer that they were read into.

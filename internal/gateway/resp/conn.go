@@ -62,6 +62,8 @@ type conn struct {
 	takesPushes bool
 	// fetched says that what the requests in the buffer need was read from the disk.
 	fetched bool
+	// spent says that its commands have had their time in this round.
+	spent bool
 
 	proto   int
 	name    string
@@ -87,6 +89,7 @@ type conn struct {
 	mute    muting
 	long    transfer
 	mem     memory
+	sink    *sink // sink is set only in the conn of a command on a snapshot (streaming.go).
 
 	versionOf atoll.MediumID     // whose version the client has selected; 0 if that is not known yet
 	endSwap   context.CancelFunc // see cancelSwap
@@ -136,7 +139,7 @@ func (c *conn) ready(events uint32) {
 // stopped reports whether the client's further requests have to wait.
 func (c *conn) stopped() bool {
 	return c.away || c.closed || c.leaving || c.wait != nil || c.long.going != nil || c.end()-c.sent > outPause ||
-		c.mem.stop != nil || c.mem.paused || c.partlyAnswered() || c.far != nil && c.far.blocking
+		c.mem.stop != nil || c.mem.paused || c.spent || c.partlyAnswered() || c.far != nil && c.far.blocking
 }
 
 // partlyAnswered reports whether more replies to forwarded commands are to be fetched.
@@ -202,7 +205,7 @@ func (c *conn) feed(data []byte) bool {
 		}
 		return false
 	}
-	c.fetched = false
+	c.fetched, c.l.jobs.busySince = false, time.Time{}
 	for prefetched := 1; len(data) > 0 && !c.stopped(); prefetched-- { // The first command takes the turn.
 		if prefetched == 0 {
 			prefetched = c.prefetch(data)
@@ -236,7 +239,7 @@ func (c *conn) feed(data []byte) bool {
 				break
 			}
 			from := c.end()
-			c.mem.request = args[0]
+			c.mem.begin(args[0])
 			c.run(args)
 			if c.mem.request = nil; (c.end() > c.mem.out || c.mem.wanted > 0) && !c.claimReply(args[0], from) {
 				break
@@ -249,6 +252,8 @@ func (c *conn) feed(data []byte) bool {
 	switch {
 	case c.closed || c.leaving:
 		p.rest = nil
+	case own && p.lent:
+		p.rest, p.lent = slices.Clone(data), false
 	case own && len(data) == 0 && cap(p.rest) > readSize:
 		p.rest = nil
 	case own:
@@ -349,6 +354,7 @@ func (c *conn) retract(from int, err error) {
 		c.fail("TRYAGAIN the database is not available: " + err.Error())
 	}
 	c.leaving, c.owes = true, nil
+	c.endTransfers()
 	if c.unblock(); c.waitsRemotely() { // its reply would be taken for another's
 		c.leaveFar()
 	}
@@ -406,9 +412,9 @@ func (c *conn) flush() {
 		c.out = nil
 	}
 	c.adjustClaim(true)
-	if c.leaving && !c.waitsRemotely() {
+	if c.leaving && !c.waitsRemotely() && c.long.going == nil {
 		c.close()
-	} else if paused || c.long.going != nil || len(c.parser.rest) > 0 && c.parser.pos == 0 {
+	} else if paused || c.long.going != nil || c.partlyAnswered() || len(c.parser.rest) > 0 && c.parser.pos == 0 {
 		c.l.again = append(c.l.again, c)
 	}
 }
@@ -436,6 +442,10 @@ func (c *conn) close() {
 // leaveFor lets a goroutine work for the connection; what it returns runs in the
 // loop, to reply.
 func (c *conn) leaveFor(work func() func()) {
+	if j := c.l.jobs.current; j != nil && j.c == c {
+		j.after = func() { c.leaveFor(work) }
+		return
+	}
 	marks := c.goAway()
 	base, settles := c.base, c.takesPushes && c.used[0] != nil
 	c.l.wg.Go(func() {

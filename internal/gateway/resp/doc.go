@@ -18,8 +18,9 @@
 // goroutine becomes the loop, and the connections of the round are away until it
 // is done.
 //
-// A script runs in the loop too, but pauses every few milliseconds once it is long. It keeps the
-// turn of its database meanwhile, and the loop serves the others (luajobs.go).
+// A script, an EXEC or a command that may be long is a job, which pauses every few milliseconds. It keeps the
+// turn of its database meanwhile, and the loop serves the others (luajobs.go, longcommands.go). A read with
+// a large reply starts over on a snapshot, and is sent in parts (streaming.go, remotereply.go).
 //
 // Commands on a database with a remote primary are forwarded (far.go). A client whose command may wait
 // there is not away but blocked (remotewait.go). The sessions that a server forwards to one primary share a

@@ -313,6 +313,9 @@ func (c *conn) runMulti(p plan, changed *part) {
 		if t != nil && changed != nil {
 			t.afterCommands(changed.o.DB)
 		}
+		if changed != nil {
+			changed.tx.ApplyLarge()
+		}
 	}
 	then := func() {
 		if !done {
@@ -331,13 +334,7 @@ func (c *conn) runMulti(p plan, changed *part) {
 			c.awaitLinks(c.user)
 		}
 	}
-	mayRollBack := changed != nil && changed.whole // A job holds its messages back until it has ended.
-	if slices.ContainsFunc(list, func(q queued) bool { return runsLua(q.cmd) || mayRollBack && publishes(q.cmd) }) {
-		c.runJob(body, then)
-		return
-	}
-	body()
-	then()
+	c.runJob(body, then)
 }
 
 // runUnit runs commands of a transaction as one unit. It returns false if they were rolled back.
@@ -345,7 +342,10 @@ func (c *conn) runUnit(p plan, changed *part, list []queued) bool {
 	m, from, name, versionOf := c.multi, c.end(), c.dbName, c.versionOf
 	c.array(len(m.list))
 	run := func() error {
-		for _, q := range list {
+		for i, q := range list {
+			if (i+1)%maxFastArgs == 0 { // Not all commands use a database.
+				c.l.jobs.Yield()
+			}
 			if q.cmd.subscribes() {
 				m.postponed = append(m.postponed, postponed{q, c.end() - from})
 				continue
@@ -370,9 +370,7 @@ func (c *conn) runUnit(p plan, changed *part, list []queued) bool {
 		c.truncate(from)
 		c.db, c.dbName, c.versionOf = nil, name, versionOf
 		delete(c.l.s.scripts.libs, changed.o.DB) // The transaction may have loaded libraries.
-		if j := c.l.jobs.current; j != nil {
-			j.messages = nil
-		}
+		c.l.jobs.current.messages = nil
 		if errors.Is(err, atoll.ErrNoSpace) || errors.Is(err, db.ErrMemory) {
 			c.err(err)
 		} else {

@@ -140,3 +140,53 @@ func Sealed(body string) string { return string(sealed([]byte(body))) }
 
 // StopPatiently lets Close wait for the commands under way however slow the machine is.
 func (s *Server) StopPatiently() { s.l.post(func() { s.l.stopPatience = time.Hour }) }
+
+// SetSlices sets how long a job runs before each pause.
+func (s *Server) SetSlices(length time.Duration) {
+	_, _ = inLoop(s.running, s, func() bool { s.l.jobs.firstSlice, s.l.jobs.laterSlice = length, length; return true })
+}
+
+// Pauses returns how often jobs have paused.
+func (s *Server) Pauses() int {
+	n, _ := inLoop(s.running, s, func() int { return s.l.jobs.pauses })
+	return n
+}
+
+// HoldJob calls start, and keeps the next job that pauses from going on until release is called.
+func (s *Server) HoldJob(start func()) (release func()) {
+	held, released := make(chan *job), make(chan struct{})
+	var look func()
+	look = func() {
+		if i := slices.IndexFunc(s.l.jobs.paused, (*job).runnable); i >= 0 {
+			s.l.jobs.paused[i].working = released
+			held <- s.l.jobs.paused[i]
+		} else {
+			s.l.post(look)
+		}
+	}
+	s.l.post(look)
+	start()
+	select {
+	case j := <-held:
+		return func() { close(released); s.l.post(func() { j.working = nil }) }
+	case <-time.After(time.Minute):
+		panic("no job has paused")
+	}
+}
+
+// Block keeps the loop busy until release is called.
+func (s *Server) Block() (release func()) {
+	released := make(chan struct{})
+	s.l.post(func() { <-released })
+	return func() { close(released) }
+}
+
+// Streams returns how many replies are being sent in parts, and the largest output that a connection has in memory.
+func (s *Server) Streams() (n, buffered int) {
+	s.eachConn(func(c *conn) {
+		if buffered = max(buffered, c.buffered()); c.long.going != nil {
+			n++
+		}
+	})
+	return n, buffered
+}

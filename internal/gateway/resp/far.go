@@ -89,7 +89,7 @@ type far struct {
 	sentAt    time.Time
 
 	// Of a session that tracks keys (remotetracking.go); else nil.
-	replies chan []byte
+	replies chan begunReply
 	ended   chan struct{} // closed when no more replies come
 	stale   bool          // it is to be left as soon as its requests are answered
 
@@ -113,6 +113,9 @@ type far struct {
 	reads    bool // it has commands whose replies the client may cache
 	blocking bool // it is one command, which may wait for other clients
 	watching bool // keys are watched there
+
+	holds int          // If this is not 0, ask reads a large reply only until it has so many bytes (remotereply.go).
+	rest  *replyReader // This is the rest of that reply.
 
 	firstWatch int // This is 1 plus the index in request of the WATCH that set watching, or 0.
 }
@@ -317,7 +320,7 @@ func appendRequest(p []byte, a ...[]byte) []byte {
 // wait for their replies.
 func (c *conn) sendFar() {
 	f := c.far
-	if f == nil || len(f.starts) == 0 || f.wait != nil || c.away || c.closed || c.leaving {
+	if f == nil || len(f.starts) == 0 || f.wait != nil || c.away || c.closed || c.leaving || c.long.going != nil {
 		return
 	}
 	if f.answered > 0 && c.end() > 0 { // the client takes these replies first
@@ -343,6 +346,9 @@ type answer struct {
 // sent, and waits for their replies.
 func (c *conn) exchange(f *far) func() func() {
 	invalidates := c.mayInvalidateOwnCache(f)
+	if f.holds = outPause; c.subs.count() > 0 { // A message cannot be sent in the middle of a reply, and would end the connection.
+		f.holds = hearLimit
+	}
 	return func() func() {
 		if !f.sent && f.over() {
 			return func() { c.takeBack(f, 0) }
@@ -353,7 +359,7 @@ func (c *conn) exchange(f *far) func() func() {
 		var a answer
 		a.out, a.done, a.more, a.err = f.ask()
 		a.took = time.Since(f.sentAt)
-		if invalidates && a.done == len(f.starts) {
+		if invalidates && a.done == len(f.starts) && f.rest == nil {
 			f.awaitInvalidations()
 		}
 		return func() { c.finishExchange(f, a) }
@@ -375,6 +381,10 @@ func (c *conn) finishExchange(f *far, a answer) {
 	}
 	if f.mute {
 		c.truncate(from)
+	}
+	if f.rest != nil {
+		c.sendInParts(f.rest, 0)
+		f.rest = nil
 	}
 	if f.untracked && f.reads && c.tracker != nil {
 		c.tracker.invalidateAll()
@@ -470,7 +480,7 @@ func (f *far) over() (over bool) {
 // ask sends what has gathered and returns the replies, on an error those that came. done is
 // how many commands were carried out: not all when the database is not there any more.
 //
-// It stops early, with more set, when the replies exceed outPause. The next call goes on
+// It stops early, with more set, when the replies exceed outPause or one has a rest. The next call goes on
 // from f.answered.
 func (f *far) ask() (out []byte, done int, more bool, err error) {
 	defer func() {
@@ -497,7 +507,10 @@ func (f *far) ask() (out []byte, done int, more bool, err error) {
 		if i < f.skip {
 			n = 0
 		}
-		if out, err = f.appendAnswer(out); err != nil {
+		if out, f.rest, err = f.appendAnswer(out); f.rest != nil {
+			out, f.rest, err = f.holdRest(out, f.rest)
+		}
+		if err != nil {
 			_ = f.nc.Close()
 			return out[:n], i, false, fmt.Errorf("the server that has the database open: %v: %w", err, atoll.ErrUnreachable)
 		}
@@ -508,41 +521,11 @@ func (f *far) ask() (out []byte, done int, more bool, err error) {
 		if out[from] == '-' {
 			f.failures = append(f.failures, remoteFailure{i, errorCode(string(out[from+1 : min(len(out), from+2+maxCodeBytes)]))})
 		}
+		if f.rest != nil {
+			return out, i + 1, i+1 < len(f.starts), nil
+		}
 	}
 	return out, len(f.starts), false, nil
-}
-
-// appendReply appends the next reply as it is.
-func appendReply(out []byte, r *bufio.Reader) ([]byte, error) {
-	for left := 1; left > 0; left-- {
-		from := len(out)
-		for more := true; more; {
-			line, err := r.ReadSlice('\n')
-			out = append(out, line...)
-			if more = errors.Is(err, bufio.ErrBufferFull); err != nil && !more {
-				return out, err
-			}
-		}
-		line := out[from:]
-		if len(line) < 3 {
-			return out, fmt.Errorf("reply %q: %w", line, atoll.ErrCorrupt)
-		}
-		n, _ := strconv.Atoi(string(line[1 : len(line)-2])) // -1 and what is no number have nothing behind it
-		switch kind := line[0]; {
-		case n < 0:
-		case kind == '$' || kind == '=' || kind == '!':
-			from, n = len(out), n+2
-			out = slices.Grow(out, n)[:from+n]
-			if _, err := io.ReadFull(r, out[from:]); err != nil {
-				return out, err
-			}
-		case kind == '*' || kind == '~' || kind == '>':
-			left += n
-		case kind == '%':
-			left += 2 * n
-		}
-	}
-	return out, nil
 }
 
 // flush clears a database at the server that has it open.

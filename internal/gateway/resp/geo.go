@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -261,14 +262,8 @@ func (c *conn) findPlaces(tx *db.Tx, q *geoQuery) (list []geoFound) {
 		})
 	}
 	if q.order != 0 {
-		slices.SortStableFunc(list, func(a, b geoFound) int {
-			switch {
-			case a.far < b.far:
-				return -q.order
-			case a.far > b.far:
-				return q.order
-			}
-			return 0
+		tx.Compute(len(list), func() {
+			slices.SortStableFunc(list, func(a, b geoFound) int { return q.order * cmp.Compare(a.far, b.far) })
 		})
 	}
 	if q.count > 0 {

@@ -246,6 +246,7 @@ func (c *conn) pick(tx *db.Tx, kind db.Kind, key []byte, n int64) (names [][]byt
 	if n > 0 {
 		names, values, err = tx.Random(kind, key, int(min(n, size)), rng)
 		rng.Shuffle(len(names), func(i, j int) {
+			tx.Step(1)
 			names[i], names[j] = names[j], names[i]
 			values[i], values[j] = values[j], values[i]
 		})
@@ -257,6 +258,7 @@ func (c *conn) pick(tx *db.Tx, kind db.Kind, key []byte, n int64) (names [][]byt
 	}
 	var used int64
 	for range -n { // Each draw repeats an earlier element as often as one from the whole key would.
+		tx.Step(1)
 		i := min(rng.Int64N(size), used)
 		used = max(used, i+1)
 		names, values = append(names, some[i]), append(values, vals[i])

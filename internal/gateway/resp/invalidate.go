@@ -360,8 +360,8 @@ func (t *tracker) push() {
 	readsRemotely := c.far != nil && c.far.reads
 	overtakes := (early || c.waitsRemotely()) && readsRemotely
 	if to != c {
-		awaitsReplies := c.away || c.partlyAnswered() || c.waitsRemotely()
-		mayHaveRead := c.far == nil || c.far.reads || c.end() > c.sent
+		awaitsReplies := c.away || c.partlyAnswered() || c.waitsRemotely() || c.long.going != nil
+		mayHaveRead := c.far == nil || c.far.reads || c.end() > c.sent || c.long.going != nil
 		overtakes = !c.closed && awaitsReplies && mayHaveRead
 	}
 	if overtakes {

@@ -93,26 +93,24 @@ func (c *conn) spaces() []db.Kind {
 func (c *conn) keys(tx *db.Tx, a [][]byte) {
 	low, high := prefix(a[1])
 	all := string(a[1]) == "*"
-	var list [][]byte
-	seen, left := make(map[string]bool), c.resultAllowance()
-	for _, kind := range c.spaces() {
-		tx.Names(kind, low, high, false, func(name []byte, _ db.Kind) bool {
-			if (all || glob(a[1], name)) && !seen[string(name)] {
-				if c.db.DB.Split() {
-					seen[string(name)] = true
+	c.counted(func() (n int) {
+		tx.Next()
+		seen := make(map[string]bool)
+		for _, kind := range c.spaces() {
+			tx.Names(kind, low, high, false, func(name []byte, _ db.Kind) bool {
+				if (all || glob(a[1], name)) && !seen[string(name)] {
+					if c.db.DB.Split() {
+						tx.Hold(len(name))
+						seen[string(name)] = true
+					}
+					c.bulk(name)
+					n++
 				}
-				tx.Hold(len(name))
-				list = append(list, bytes.Clone(name))
-				return left.take(name)
-			}
-			return true
-		})
-	}
-	if left.exceeded() {
-		c.fail(msgResultTooLarge)
-		return
-	}
-	c.list(list)
+				return !c.cut && !c.abandoned()
+			})
+		}
+		return n
+	})
 }
 
 // cursors remembers where scans stand. A cursor is a number that says little, so

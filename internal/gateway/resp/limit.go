@@ -14,19 +14,27 @@ import (
 // errAwaitMemory aborts a command that is repeated when its reply has memory.
 var errAwaitMemory = errors.New("the reply has to wait for memory")
 
+// attemptBytes is the limit of a blocked client's attempt, which cannot pause. Beyond it the command starts over.
+const attemptBytes = 1 << 20
+
 // limitFlags marks the write commands whose changes or replies can be far larger than their requests, apart from those
-// that are unsized.
+// that are unsized. It also marks the reads that gather nothing and use no state of the loop, and so can be streamed.
 func limitFlags(name string) (f flags) {
 	const (
 		many = " lpop rpop lmpop blmpop lrem spop zpopmin zpopmax zmpop bzmpop zremrangebyrank zremrangebyscore" +
 			" zremrangebylex hgetdel hgetex xreadgroup xclaim xautoclaim xgroup restore "
-		one = " lpop rpop blpop brpop lmove blmove rpoplpush brpoplpush spop zpopmin zpopmax bzpopmin bzpopmax getdel getex getset "
+		one   = " lpop rpop blpop brpop lmove blmove rpoplpush brpoplpush spop zpopmin zpopmax bzpopmin bzpopmax getdel getex getset "
+		walks = " keys mget hgetall hkeys hvals hmget smembers lrange zrange zrevrange zrangebyscore zrevrangebyscore zrangebylex" +
+			" zrevrangebylex xrange xrevrange xread xpending xinfo "
 	)
 	if name = " " + name + " "; strings.Contains(many, name) {
 		f |= unbounded
 	}
 	if strings.Contains(one, name) {
 		f |= yields
+	}
+	if strings.Contains(walks, name) {
+		f |= streams
 	}
 	return f
 }
@@ -48,7 +56,7 @@ func (c *conn) runLimited(cmd *command, tx *db.Tx, a [][]byte) {
 		cmd.run(c, tx, a)
 		return
 	}
-	c.mem.tx = tx
+	c.mem.tx, c.mem.streams = tx, cmd.flags&streams != 0
 	defer func() { c.mem.tx = nil }()
 	if cmd.demand(a) != reads {
 		cmd.run(c, tx, a)
@@ -56,7 +64,9 @@ func (c *conn) runLimited(cmd *command, tx *db.Tx, a [][]byte) {
 	}
 	from := c.end()
 	if err := tx.Reading(func() { cmd.run(c, tx, a) }); err != nil {
-		if c.truncate(from); !errors.Is(err, errAwaitMemory) {
+		if c.truncate(from); errors.Is(err, errStream) {
+			c.streamReply(cmd, tx, a)
+		} else if !errors.Is(err, errAwaitMemory) {
 			c.err(err)
 		}
 	}
@@ -69,9 +79,14 @@ func (c *conn) limitRetry(a [][]byte, try func(*db.Tx) bool) func(*db.Tx) bool {
 	if need != reads && !cmd.needsRollback(need, a) {
 		return try
 	}
+	startsOver := false
 	return func(tx *db.Tx) (answered bool) {
-		c.mem.tx = tx
-		defer func() { c.mem.tx = nil }()
+		if startsOver {
+			return false
+		}
+		c.mem.tx, c.mem.streams = tx, false
+		tx.LowerLimit(attemptBytes)
+		defer func() { c.mem.tx = nil; tx.LowerLimit(0) }()
 		from := c.end()
 		var err error
 		if need == reads {
@@ -79,11 +94,17 @@ func (c *conn) limitRetry(a [][]byte, try func(*db.Tx) bool) func(*db.Tx) bool {
 		} else {
 			err = tx.Whole(func() error { answered = try(tx); return nil })
 		}
-		if err != nil {
-			c.truncate(from)
-			c.err(err)
+		if err == nil {
+			return answered
 		}
-		return answered || err != nil
+		c.truncate(from)
+		if startsOver = errors.Is(err, db.ErrMemory); startsOver {
+			w := c.wait
+			c.l.post(func() { c.giveUp(w, w.again) })
+			return false
+		}
+		c.err(err)
+		return true
 	}
 }
 
@@ -93,12 +114,21 @@ func (c *conn) claimChunks(value int) {
 	m := &c.mem
 	m.largest = max(m.largest, value)
 	size, abortable := c.buffered()+value+chunkBytes, m.tx != nil && m.tx.Abortable()
-	if abortable && size-m.largest > m.tx.MaxBytes() {
+	streamed := abortable && m.streams && size-m.largest > min(streamBytes, m.tx.MaxBytes()) && c.plain() && !c.closed
+	if abortable && !streamed && size-m.largest > m.tx.MaxBytes() {
 		m.tx.Abort(db.ErrMemory)
 	}
-	if m.stop != nil || c.closed {
-		return
+	if m.stop == nil && !c.closed {
+		c.claimOutput(size, abortable)
 	}
+	if streamed { // The stream keeps the claim.
+		m.tx.Abort(errStream)
+	}
+}
+
+// claimOutput is the part of claimChunks that raises the claim to an output of some size.
+func (c *conn) claimOutput(size int, abortable bool) {
+	m := &c.mem
 	if m.claim.Held() == 0 {
 		m.idle, m.moved = 0, c.l.now
 	}

@@ -48,10 +48,13 @@ func TestLargeCommandsAreRefused(t *testing.T) {
 			t.Fatalf("%s: %.60s, and %s became %s", what, reply, before, now)
 		}
 	}
-	for _, command := range []string{"HGETALL h", "HVALS h", "HRANDFIELD h 200 WITHVALUES", "LRANGE l 0 -1", "SMEMBERS s", "SUNION s s",
-		"SINTER s s", "SDIFF s none", "ZRANGE z 0 -1", "ZUNION 1 z", "XRANGE x - +", "XREAD STREAMS x 0", "SORT l ALPHA", "DUMP h", "DUMP x"} {
+	streamed := []string{"HGETALL h", "HVALS h", "LRANGE l 0 -1", "SMEMBERS s", "ZRANGE z 0 -1", "XRANGE x - +", "XREAD STREAMS x 0"}
+	for _, command := range append([]string{"HRANDFIELD h 200 WITHVALUES", "SUNION s s",
+		"SINTER s s", "SDIFF s none", "ZUNION 1 z", "SORT l ALPHA", "DUMP h", "DUMP x"}, streamed...) {
 		a := strings.Fields(command)
-		refused(command, c.do(a...))
+		if !slices.Contains(streamed, command) {
+			refused(command, c.do(a...))
+		}
 		c.do("MULTI")
 		c.do(a...)
 		c.do("PING")
@@ -177,7 +180,7 @@ func TestRefusedTransactionPublishesNothing(t *testing.T) {
 	}
 }
 
-// The limit also holds for a command that had to wait.
+// The limit also holds for a command that had to wait, unless its reply is streamed.
 func TestBlockedCommandsAreLimited(t *testing.T) {
 	c, _ := startWithLimit(t, 512<<10, 100, 8<<10)
 	c.want("+OK", "XGROUP", "CREATE", "new", "g", "0", "MKSTREAM")
@@ -187,7 +190,8 @@ func TestBlockedCommandsAreLimited(t *testing.T) {
 		waiter.send(strings.Fields(row[1])...)
 		limited{t: t}.until("the client waits", func() bool { return strings.Contains(c.do("INFO", "clients"), "blocked_clients:1") })
 		c.want("+OK", "RENAME", row[0], "new")
-		if reply := waiter.reply(false); !strings.HasPrefix(reply, "-OOM") {
+		reply, streams := waiter.reply(false), strings.HasPrefix(row[1], "XREAD ")
+		if streams && strings.Count(reply, "[f ") != 100 || !streams && !strings.HasPrefix(reply, "-OOM") {
 			t.Fatalf("%s: %.60s", row[1], reply)
 		}
 		c.want("+OK", "RENAME", "new", row[0])

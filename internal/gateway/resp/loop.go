@@ -127,6 +127,7 @@ func newLoop(s *Server) (*loop, error) {
 		round: &round{}, blocked: make(map[*db.DB]*waiting), reads: make(chan func()), stopPatience: stopPatience,
 		monitors: make(map[*conn]struct{}), tracking: newTracking()}
 	l.jobs.tick.Store(true)
+	l.jobs.firstSlice, l.jobs.laterSlice = firstSlice, laterSlice
 	l.timer = time.AfterFunc(time.Hour, l.part)
 	l.reaper = time.AfterFunc(idleAfter/2, l.reap)
 	l.wg.Go(l.lead)
@@ -152,7 +153,7 @@ func (l *loop) lead() {
 	events := make([]unix.EpollEvent, 256)
 	for {
 		l.flushLinks()
-		idle := len(l.again) == 0 && len(l.jobs.paused) == 0
+		idle := len(l.again) == 0 && !l.jobs.anyRunnable()
 		n, err := l.poller.Events(events, idle)
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			l.s.log.Error("waiting for clients failed; restart the server", "err", err)
@@ -164,6 +165,7 @@ func (l *loop) lead() {
 		l.again = nil
 		l.attend(events[:max(n, 0)])
 		for _, c := range again {
+			c.spent = false
 			c.goOn()
 		}
 		l.gatherForwarded(events)

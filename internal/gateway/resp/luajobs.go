@@ -11,7 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-// A request that runs Lua is a job: it runs in a coroutine of the loop, so that it can pause. A paused job keeps the
+// A request that runs Lua, or may take long (longcommands.go), is a job: it runs in a coroutine of the loop, so that it can pause. A paused job keeps the
 // locks (turns) of its databases, and its connection is suspended (away). The loop serves other clients, and gives one
 // job a slice of time in each round. A job and the loop never run concurrently.
 
@@ -28,13 +28,18 @@ const (
 	messageBytes = 96 // A waiting message takes this much besides its strings.
 )
 
-// jobs is the event loop's state for Lua jobs.
+// jobs is the event loop's state for jobs.
 type jobs struct {
 	current  *job
 	paused   []*job // The jobs are in the order of their next slices.
 	lastUser string // This user had the last slice.
 	idle     *coroutine
-	draining bool // If set, jobs are stopped instead of paused.
+	spare    *job // This job has ended without a pause, and the next reuses it.
+	draining bool // If set, scripts are stopped and commands finished instead of paused.
+	pauses   int  // This counts the pauses of all jobs.
+
+	firstSlice, laterSlice time.Duration
+	busySince              time.Time // The commands of the present input first yielded at this time.
 
 	tick  atomic.Bool // tick is set when timer fires.
 	timer *time.Timer
@@ -43,8 +48,12 @@ type jobs struct {
 type job struct {
 	c            *conn
 	coroutine    *coroutine
-	script       *scriptRun // This is the last script that the job has started.
-	sliceEnd     time.Time
+	script       *scriptRun // This is the running script. It has no client if the job has paused outside of scripts.
+	slice        time.Duration
+	sliceEnd     time.Time // The slice begins at the first look at the clock, so short jobs never read it.
+	tx           *db.Tx    // This and request are swapped with those of conn.mem, as out is with conn.out.
+	request      []byte
+	after        func()    // This runs in the loop when the job's reply has been added.
 	out          []byte    // out holds the job's reply, or the connection's other replies while the job runs.
 	older        chunks    // These chunks come before out.
 	messages     []message // Messages wait for the job's end, since it may be rolled back.
@@ -56,6 +65,9 @@ type job struct {
 	selected *opened
 	marks    []mark // After the job has ended, its reply waits for these marks.
 	done     chan struct{}
+
+	offloaded func()        // The job has paused for this work.
+	working   chan struct{} // This is closed when the work is done, and is nil if there is none.
 }
 
 // message is a PUBLISH or SPUBLISH.
@@ -101,10 +113,23 @@ func (js *jobs) startTick() {
 	}
 }
 
-func (js *jobs) sliceOver() bool { return js.current != nil && time.Now().After(js.current.sliceEnd) }
+func (js *jobs) sliceOver() bool {
+	j, now := js.current, time.Now()
+	if j != nil && j.sliceEnd.IsZero() {
+		j.sliceEnd = now.Add(j.slice)
+	}
+	return j != nil && !now.Before(j.sliceEnd)
+}
 
 // pause returns to the loop from the current job, until its next slice.
-func (js *jobs) pause() { js.current.coroutine.yield(struct{}{}) }
+func (js *jobs) pause() {
+	j := js.current
+	if j.script == nil || j.script.client == nil { // Another job may reuse the state of a script that has ended.
+		j.script = &scriptRun{}
+	}
+	js.pauses++
+	j.coroutine.yield(struct{}{})
+}
 
 func (js *jobs) pausedOf(user string) (n int) {
 	for _, j := range js.paused {
@@ -118,9 +143,12 @@ func (js *jobs) pausedOf(user string) (n int) {
 // takeNext removes the job that gets the next slice: one that is to stop, so that its memory is
 // freed; or else the one that has waited longest, of another user than the last if possible.
 func (js *jobs) takeNext() *job {
-	i := slices.IndexFunc(js.paused, func(j *job) bool { return j.script.stop != nil })
+	i := slices.IndexFunc(js.paused, func(j *job) bool { return j.runnable() && j.script.stop != nil })
 	if i < 0 {
-		i = max(slices.IndexFunc(js.paused, func(j *job) bool { return j.c.user != js.lastUser }), 0)
+		i = slices.IndexFunc(js.paused, func(j *job) bool { return j.runnable() && j.c.user != js.lastUser })
+	}
+	if i < 0 {
+		i = slices.IndexFunc(js.paused, (*job).runnable)
 	}
 	j := js.paused[i]
 	js.paused, js.lastUser = slices.Delete(js.paused, i, i+1), j.c.user
@@ -159,7 +187,7 @@ func (l *loop) release(o *opened) {
 }
 
 // runJob runs body with the locks that the loop holds, and afterwards calls then, which may be nil. If body pauses,
-// runJob returns early with the connection away. The request's arguments are invalid then.
+// runJob returns early with the connection away.
 func (c *conn) runJob(body, then func()) {
 	l := c.l
 	if l.jobs.current != nil { // This is a script inside a transaction.
@@ -172,7 +200,11 @@ func (c *conn) runJob(body, then func()) {
 		co = newCoroutine()
 	}
 	co.body = body
-	j := &job{c: c, coroutine: co, out: co.out, sources: c.used}
+	j := l.jobs.spare
+	if l.jobs.spare = nil; j == nil {
+		j = new(job)
+	}
+	*j = job{c: c, coroutine: co, out: co.out, sources: c.used, request: c.mem.request}
 	// The locks may outlast this round, whose other replies have to wait for what came before.
 	for _, h := range l.beside {
 		l.round.note(mark{h.db, h.tx.Mark()})
@@ -180,11 +212,13 @@ func (c *conn) runJob(body, then func()) {
 	if l.at != nil {
 		l.round.note(mark{l.at, l.tx.Mark()})
 	}
-	if j.runSlice(firstSlice) {
+	if j.runSlice(l.jobs.firstSlice) {
 		j.answer(then)
+		*j, l.jobs.spare = job{}, j
 		return
 	}
 	j.done = make(chan struct{})
+	c.keepRequest()
 	j.setAside()
 	wrote := c.wrote
 	c.leaveFor(func() func() {
@@ -202,11 +236,12 @@ func (c *conn) runJob(body, then func()) {
 
 // runSlice runs the job until it pauses, or until it ends, which it reports.
 func (j *job) runSlice(length time.Duration) (ended bool) {
-	js := &j.c.l.jobs
-	js.current, j.sliceEnd = j, time.Now().Add(length)
+	l, js := j.c.l, &j.c.l.jobs
+	js.current, j.slice, j.sliceEnd = j, length, time.Time{}
 	j.swapOutput()
+	l.schedule(js)
 	func() {
-		defer func() { js.current = nil; j.swapOutput() }() // This also runs after a panic.
+		defer func() { js.current = nil; j.swapOutput(); l.schedule(nil) }() // This also runs after a panic.
 		j.coroutine.resume()
 	}()
 	if j.coroutine.body != nil {
@@ -222,7 +257,11 @@ func (j *job) runSlice(length time.Duration) (ended bool) {
 	return true
 }
 
-func (j *job) swapOutput() { j.c.out, j.c.older, j.out, j.older = j.out, j.older, j.c.out, j.c.older }
+func (j *job) swapOutput() {
+	c := j.c
+	c.out, c.older, j.out, j.older = j.out, j.older, c.out, c.older
+	c.mem.tx, c.mem.request, j.tx, j.request = j.tx, j.request, c.mem.tx, c.mem.request
+}
 
 // deliver publishes the messages of a job that has ended.
 func (j *job) deliver() {
@@ -245,6 +284,9 @@ func (j *job) answer(then func()) {
 			c.l.jobs.idle.out = j.out[:0]
 		}
 	}
+	if j.after != nil {
+		j.after()
+	}
 	if then != nil {
 		then()
 	}
@@ -262,11 +304,12 @@ func (j *job) setAside() {
 		}
 	}
 	l.jobs.paused = append(l.jobs.paused, j)
+	j.startOffloaded()
 }
 
 // resumeJob gives a slice to a paused job.
 func (l *loop) resumeJob() {
-	if len(l.jobs.paused) == 0 {
+	if !l.jobs.anyRunnable() {
 		return
 	}
 	l.leave()
@@ -277,7 +320,9 @@ func (l *loop) resumeJob() {
 		}
 	}
 	l.at, l.tx, l.beside = j.turns[0].db, j.turns[0].tx, j.turns[1:]
-	j.c.db, j.selected.used = j.selected, l.now
+	if j.c.db = j.selected; j.selected != nil {
+		j.selected.used = l.now
+	}
 
 	paused := false
 	defer func() {
@@ -287,13 +332,18 @@ func (l *loop) resumeJob() {
 	}()
 	defer j.c.survive()
 	begun, stats := time.Now(), j.c.running
-	paused = !j.runSlice(laterSlice)
+	paused = !j.runSlice(l.jobs.laterSlice)
 	stats.time += time.Since(begun)
 	if paused {
 		j.setAside()
+		j.c.reselect()
 		return
 	}
-	j.c.db = nil // The server may have released the database during a pause.
+	j.c.reselect()
+	if j.c.closed || j.c.db == nil && j.c.long.going != nil { // Nothing would end a stream with the user's access (Q9).
+		j.c.close()
+		j.c.endTransfers()
+	}
 	if l.at != nil && l.blocked[l.at] != nil {
 		l.serve(l.at)
 	}
@@ -305,9 +355,22 @@ func (l *loop) resumeJob() {
 	l.leave()
 }
 
-// stopJobs stops the paused jobs, and from now on all that would pause.
+// reselect corrects conn.db after a slice, since the server may have released or replaced that entry during a pause.
+func (c *conn) reselect() {
+	o := c.l.s.known(c.user, c.dbName)
+	if o != nil && (c.db == nil || c.db.DB != o.DB) {
+		o = nil
+	}
+	c.db = o
+}
+
+// stopJobs ends the paused jobs, and from now on none pauses.
 func (l *loop) stopJobs() {
 	for l.jobs.draining = true; len(l.jobs.paused) > 0; {
+		if j := l.jobs.paused[0]; !j.runnable() {
+			<-j.working
+			j.working = nil
+		}
 		l.resumeJob()
 	}
 }
@@ -334,7 +397,7 @@ const msgNotBusy = "NOTBUSY No scripts in execution right now."
 // kill stops a script that the client may stop: that of the selected database if there is one. It needs no lock, and
 // asks the database's primary if that is another server.
 func (c *conn) kill(cmd *command, a [][]byte) {
-	paused := c.l.jobs.paused
+	paused := slices.DeleteFunc(slices.Clone(c.l.jobs.paused), func(j *job) bool { return j.script.client == nil })
 	at := slices.IndexFunc(paused, func(j *job) bool { return j.c.user == c.user && j.c.dbName == c.dbName })
 	if at < 0 {
 		if c.far != nil {

@@ -35,6 +35,7 @@ type memory struct {
 
 	request []byte // This is the name of the running request, if feed can repeat it.
 	tx      *db.Tx // This is set while a command runs on data.
+	streams bool   // The command's reply can be streamed.
 	wanted  int    // The request was aborted, and needs memory for so much output.
 	largest int    // This is the size of the largest value in the output.
 
@@ -45,10 +46,18 @@ type memory struct {
 	overruns int // This counts seconds in which its unsent replies were part of an overrun.
 
 	overrun bool  // The share was overrun when the present input was taken up.
-	refusal error // refusal is the last wait's error, until it is reported.
+	refusal error // refusal is the last wait's error, until its request is repeated.
+	refused error // refused is the same while that request runs.
 	granted bool  // The last wait succeeded, and nothing was done since.
 	paused  bool  // No more commands run until the replies have left.
 	discard bool  // The client was refused, and its input is dropped.
+}
+
+// begin notes the request that runs next. A failed wait counts against this one only, which may no longer need the memory.
+func (m *memory) begin(name []byte) {
+	if m.request = name; m.refusal != nil || m.refused != nil {
+		m.refused, m.refusal = m.refusal, nil
+	}
 }
 
 // need returns the claim that is needed for more bytes of further input and out bytes of output.
@@ -62,6 +71,9 @@ func (c *conn) need(more, out int) (n int64) {
 	}
 	if out > uncountedBytes {
 		n += int64(out)
+	}
+	if c.long.going != nil {
+		n += c.long.holds
 	}
 	return n
 }
@@ -161,8 +173,8 @@ func (c *conn) refuseInput(err error) {
 // dropped instead, and the command has to be repeated. That happens only to a command that is repeatable.
 func (c *conn) claimReply(name []byte, from int) bool {
 	m := &c.mem
-	out, refusal, complete := max(c.buffered()+uncountedBytes, m.wanted), m.refusal, m.wanted == 0
-	m.refusal, m.wanted = nil, 0
+	out, refusal, complete := max(c.buffered()+uncountedBytes, m.wanted), m.refused, m.wanted == 0
+	m.refused, m.wanted = nil, 0
 	if m.stop != nil || c.closed {
 		return true
 	}
@@ -193,11 +205,18 @@ func (c *conn) claimReply(name []byte, from int) bool {
 	return true
 }
 
+// repeatWithMemory is claimReply for a request that has left the input. If that was aborted for memory, it returns there.
+func (c *conn) repeatWithMemory(a [][]byte) {
+	if p := &c.parser; c.mem.wanted > 0 && !c.claimReply(a[0], c.end()) {
+		p.rest, p.pos, p.left = append(appendRequest(nil, a...), p.rest...), 0, 0
+	}
+}
+
 // repeatable reports whether the command that has just run has ended and changed nothing.
 func (c *conn) repeatable(name []byte) bool {
 	cmd := c.l.s.find(name)
 	return cmd != nil && cmd.flags&(read|write|now) == read && !is(name, "eval_ro") && !is(name, "evalsha_ro") && !is(name, "fcall_ro") &&
-		c.plain() && !c.away && !c.cut && !c.leaving && c.wait == nil && c.long.going == nil
+		c.plain() && (!c.away || c.l.jobs.current != nil) && !c.cut && !c.leaving && c.wait == nil && c.long.going == nil
 }
 
 // adjustClaim adjusts the claim to what the connection holds after a flush. moved says that the flush has sent

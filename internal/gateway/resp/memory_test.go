@@ -125,6 +125,7 @@ func TestSlowReadersAreDisconnected(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.until("the reply is counted", func() bool { return s.share.Used() > int64((i+1)*(n-sent)+i*sent+1)<<20 })
+		s.until("the transaction has ended", func() bool { return s.server.PausedJobs() == 0 })
 		readers = append(readers, r)
 	}
 	waiter := s.begin(encode("PING") + encode("EXISTS", "k") + encode("PING"))

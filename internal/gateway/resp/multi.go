@@ -176,7 +176,7 @@ func (c *conn) blockFor(tx *db.Tx, a, keys [][]byte, wait time.Duration, at int,
 		none()
 		return
 	}
-	if c.half { // it has left already, and would wait for ever
+	if c.half || c.closed || c.leaving { // it has left already, and would wait for ever
 		c.leave()
 		return
 	}
@@ -200,6 +200,10 @@ func (c *conn) blockFor(tx *db.Tx, a, keys [][]byte, wait time.Duration, at int,
 		on.clients[string(key)] = append(on.clients[string(key)], c)
 	}
 	c.wait = w
+	if j := c.l.jobs.current; j != nil { // The notice precedes the reply, which may come before the job has been answered.
+		j.swapOutput()
+		defer j.swapOutput()
+	}
 	c.announceWait(a)
 	if wait > 0 {
 		w.timer = time.AfterFunc(wait, func() { c.l.post(func() { c.giveUp(w, w.none) }) })

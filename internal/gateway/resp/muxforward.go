@@ -43,6 +43,9 @@ func (c *conn) takeReplies(f *far) {
 		return
 	}
 	f.stream.Discard(n)
+	if c.needsChunk(len(wanted)) { // The replies would become a chunk, but the buffer is the loop's.
+		wanted = bytes.Clone(wanted)
+	}
 	c.endAway(func() { c.finishExchange(f, answer{out: wanted, done: len(f.starts), took: time.Since(f.sentAt)}) })
 }
 

@@ -81,7 +81,7 @@ func difference(tx *db.Tx, all []operand) (members [][]byte) {
 			members = slices.DeleteFunc(members, func(m []byte) bool { _, ok := o.find(tx, m); return ok })
 		}
 	}
-	return slices.DeleteFunc(members, func(m []byte) bool { return !left[string(m)] })
+	return slices.DeleteFunc(members, func(m []byte) bool { tx.Step(1); return !left[string(m)] })
 }
 
 // scoresOf reads an operand; the members of a plain set have the score 1. Unless wanted is nil, members that

@@ -3,6 +3,8 @@ package resp
 import (
 	"bytes"
 	"slices"
+
+	"github.com/atollstore/atoll/internal/medium/db"
 )
 
 // Replies are appended to conn.out. When that is full it joins the older chunks and a new one begins, so a large reply
@@ -47,10 +49,19 @@ func (c *conn) previousChunk() {
 
 // chunkedBulk answers with a value that needs more chunks. It may abort the command.
 func chunkedBulk[T string | []byte](c *conn, p T) {
+	if c.sink != nil {
+		c.head('$', len(p))
+		c.sink.flush([]byte(p))
+		c.out = append(c.out, '\r', '\n')
+		return
+	}
 	c.claimChunks(len(p))
 	c.head('$', len(p))
 	for len(p) > 0 {
 		if len(c.out) >= chunkBytes-chunkSlack {
+			if tx := c.mem.tx; tx != nil {
+				tx.Step(chunkBytes / db.StepBytes)
+			}
 			c.nextChunk(make([]byte, 0, chunkBytes))
 		}
 		n := min(len(p), chunkBytes-chunkSlack-len(c.out))

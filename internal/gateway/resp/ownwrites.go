@@ -16,7 +16,7 @@ func (f *far) awaitInvalidations() {
 	if _, err := f.nc.Write(appendRequest(nil, []byte("PING"))); err != nil {
 		_ = f.nc.Close()
 	}
-	_, _ = f.appendNext(nil)
+	_, _, _ = f.appendNext(nil)
 }
 
 // invalidateRemote empties the client's cache after a command that has changed databases without

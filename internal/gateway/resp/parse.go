@@ -25,6 +25,7 @@ type parser struct {
 	pos   int    // how far it is parsed
 	left  int    // arguments still to come; 0 before the request's first line
 	bulk  int    // length of the next argument, -1 before its line
+	lent  bool   // A paused job may have arguments in rest, which must not be overwritten.
 	spans []span
 	args  [][]byte
 	limit struct{ args, bulk int }

@@ -280,7 +280,7 @@ const hearLimit = 32 << 20
 
 // hear prepares a client for a message that it did not ask for now.
 func (c *conn) hear() bool {
-	if unread := c.end() - c.sent; unread > hearLimit && !c.link || unread > outClose {
+	if unread := c.end() - c.sent; unread > hearLimit && !c.link || unread > outClose || c.long.going != nil {
 		c.l.s.log.Warn("client dropped: it does not read its messages", "peer", c.peer)
 		c.close()
 		return false

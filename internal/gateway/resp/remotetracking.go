@@ -71,7 +71,7 @@ func (t *tracker) receiveRemote(life context.Context, f *far) {
 	if f.untracked {
 		return
 	}
-	f.replies, f.ended = make(chan []byte), make(chan struct{})
+	f.replies, f.ended = make(chan begunReply), make(chan struct{})
 	inLoop := func(push [][]byte) {
 		done := make(chan struct{})
 		if l.post(func() { t.pushed(f, push); close(done) }) {
@@ -81,7 +81,7 @@ func (t *tracker) receiveRemote(life context.Context, f *far) {
 	l.wg.Go(func() {
 		defer close(f.ended)
 		for life.Err() == nil {
-			reply, err := appendReply(nil, f.r)
+			reply, rest, err := beginReply(nil, f.r)
 			switch {
 			case err != nil:
 				inLoop(nil)
@@ -89,28 +89,25 @@ func (t *tracker) receiveRemote(life context.Context, f *far) {
 			case reply[0] == '>' && !bytes.HasPrefix(reply, []byte(waitNotice)):
 				inLoop(bulkStrings(reply))
 			default:
-				select {
-				case f.replies <- reply:
-				case <-life.Done():
-				}
+				f.handOver(life, begunReply{reply, rest})
 			}
 		}
 	})
 }
 
-// appendNext appends the next reply of a session.
-func (f *far) appendNext(out []byte) ([]byte, error) {
+// appendNext is beginReply for the next reply of a session.
+func (f *far) appendNext(out []byte) ([]byte, *replyReader, error) {
 	if f.replies == nil {
-		return appendReply(out, f.r)
+		return beginReply(out, f.r)
 	}
 	select {
 	case reply := <-f.replies:
 		if len(out) == 0 {
-			return reply, nil
+			return reply.head, reply.rest, nil
 		}
-		return append(out, reply...), nil
+		return append(out, reply.head...), reply.rest, nil
 	case <-f.ended:
-		return out, atoll.ErrClosed
+		return out, nil, atoll.ErrClosed
 	}
 }
 

@@ -90,14 +90,14 @@ func (c *conn) announceWait(a [][]byte) {
 }
 
 // appendAnswer appends the next reply of a session, and takes the notices before it.
-func (f *far) appendAnswer(out []byte) (_ []byte, err error) {
+func (f *far) appendAnswer(out []byte) (_ []byte, rest *replyReader, err error) {
 	for from := len(out); ; out = out[:from] {
-		if out, err = f.appendNext(out); f.wait == nil {
-			return out, err
+		if out, rest, err = f.appendNext(out); f.wait == nil {
+			return out, rest, err
 		}
 		if err != nil || !bytes.HasPrefix(out[from:], []byte(waitNotice)) {
 			f.wait.id.Store(0)
-			return out, err
+			return out, rest, err
 		}
 		if notice := bulkStrings(out[from:]); len(notice) == 3 {
 			id, _ := db.ParseInt(notice[1]) // An invalid ID gives 0, which means unknown.

@@ -144,6 +144,7 @@ func union(tx *db.Tx, keys [][]byte) ([][]byte, error) {
 			return nil, err
 		}
 		for _, m := range list {
+			tx.Step(1)
 			if _, dup := seen[string(m)]; !dup {
 				tx.Hold(len(m))
 				seen[string(m)] = struct{}{}

@@ -74,6 +74,7 @@ func (c *conn) sort(tx *db.Tx, a [][]byte) {
 	}
 	if o.by == nil || bytes.IndexByte(o.by, '*') >= 0 {
 		for i := range items {
+			tx.Step(1)
 			it := &items[i]
 			it.text = it.name
 			if o.by != nil {
@@ -90,7 +91,7 @@ func (c *conn) sort(tx *db.Tx, a [][]byte) {
 				}
 			}
 		}
-		sort.SliceStable(items, func(i, j int) bool { return o.less(&items[i], &items[j]) })
+		tx.Compute(len(items), func() { sort.SliceStable(items, func(i, j int) bool { return o.less(&items[i], &items[j]) }) })
 	} else if o.desc && (kind != db.Set || o.store != nil || c.fd < 0) { // in its own order, which Redis's sets have only there
 		for i, j := 0, len(items)-1; i < j; i, j = i+1, j-1 {
 			items[i], items[j] = items[j], items[i]

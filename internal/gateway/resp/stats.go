@@ -161,7 +161,11 @@ func (c *conn) runTimed(cmd *command, tx *db.Tx, a [][]byte, stats *commandStats
 		weight = timedEvery
 	}
 	begun := time.Since(c.l.s.started) // time.Since reads one clock, while time.Now reads two.
+	pauses := c.l.jobs.pauses
 	c.runLimited(cmd, tx, a)
+	if c.l.jobs.current != nil && c.l.jobs.pauses != pauses { // The method resumeJob counts the slices.
+		return
+	}
 	stats.time += weight * (time.Since(c.l.s.started) - begun)
 }
 

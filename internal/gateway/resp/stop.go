@@ -22,7 +22,7 @@ func (l *loop) mayEnd() bool {
 		return false
 	}
 	for _, c := range l.conns {
-		owesReplies := c.away || c.waitsRemotely() || c.sent < c.end()
+		owesReplies := c.away || c.waitsRemotely() || c.sent < c.end() || c.long.going != nil
 		if owesReplies && l.stopPatience > 0 {
 			return false
 		}

@@ -106,7 +106,11 @@ func (c *conn) entry(id db.StreamID, fields [][]byte) {
 }
 
 // counted answers with an array of what fn answers with, of which it returns the number.
+// For a streamed reply it calls fn twice.
 func (c *conn) counted(fn func() int) int {
+	if c.sink != nil {
+		return c.sink.counted(fn)
+	}
 	from := c.end()
 	n := fn()
 	c.insertHead(from, '*', n)
@@ -582,6 +586,9 @@ func (c *conn) xread(tx *db.Tx, a [][]byte) {
 // read answers with what there is for a reader, or returns false if that is nothing. One
 // that has waited gets the entries of one stream.
 func (c *conn) read(tx *db.Tx, r *reading) bool {
+	if c.sink != nil {
+		return c.readStreamed(tx, r)
+	}
 	from, n := c.end(), 0
 	for i, key := range r.keys {
 		if n > 0 && r.waiting {
@@ -623,12 +630,16 @@ func (c *conn) read(tx *db.Tx, r *reading) bool {
 	if n == 0 {
 		return false
 	}
-	kind := byte('*')
-	if c.proto == 3 {
-		kind = '%'
-	}
-	c.insertHead(from, kind, n)
+	c.insertHead(from, c.streamsKind(), n)
 	return true
+}
+
+// streamsKind returns the type of the answer of a reader.
+func (c *conn) streamsKind() byte {
+	if c.proto == 3 {
+		return '%'
+	}
+	return '*'
 }
 
 // ofStream begins the entries of a stream in the answer of a reader.

@@ -241,11 +241,16 @@ func (c *conn) getex(tx *db.Tx, a [][]byte) {
 
 func (c *conn) mget(tx *db.Tx, a [][]byte) {
 	c.array(len(a) - 1)
+	var hits int64
 	for _, key := range a[1:] {
 		v, err := tx.Look(key) // another type is as good as nothing
-		c.countLookup(v != nil || err != nil)
+		if v != nil || err != nil {
+			hits++
+		}
 		c.value(v)
 	}
+	k := &c.stats().keys // An aborted command counts when it is repeated.
+	k.hits, k.misses = k.hits+hits, k.misses+int64(len(a)-1)-hits
 }
 
 func (c *conn) mset(tx *db.Tx, a [][]byte) {
@@ -448,7 +453,10 @@ func (c *conn) lcs(tx *db.Tx, a [][]byte) {
 		c.fail("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
 		return
 	}
-	common, matches := longest(x, y)
+	var common []byte
+	var matches []match
+	const cellsPerStep = 64
+	tx.Compute(len(x)*len(y)/cellsPerStep, func() { common, matches = longest(x, y) })
 	switch {
 	case length:
 		c.int(int64(len(common)))

@@ -20,7 +20,7 @@ func commandTable() (table map[string]*command, byID []*command) {
 		{0, slices.Concat(scriptCommands(), serverCommands(), pubsubCommands(), transferCommands(), swapCommands())},
 	} {
 		for _, row := range group.rows {
-			row.flags |= group.flags | spaceFlags(row.name) | lookupFlags(row) | limitFlags(row.name)
+			row.flags |= group.flags | spaceFlags(row.name) | lookupFlags(row) | limitFlags(row.name) | fastFlags(row.name)
 			table[row.name] = add(row)
 		}
 	}

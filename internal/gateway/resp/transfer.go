@@ -19,23 +19,39 @@ const (
 
 // transfer is what a connection has of long values.
 type transfer struct {
-	going    *db.Reader // the rest of the last reply
-	coming   *db.Draft  // what was taken out of the request that is not complete
-	came     *db.Draft  // the same of the command that runs: it is before its third argument
-	opened   bool       // the database was asked for on behalf of the request that is not complete
-	prepared bool       // and to prepare for writing
-	moved    time.Time  // when one of them last went on
+	going    remainder // the rest of the last reply
+	holds    int64     // the memory that is claimed for it until it ends
+	part     []byte    // the buffer of its parts, if that is counted in holds
+	coming   *db.Draft // what was taken out of the request that is not complete
+	came     *db.Draft // the same of the command that runs: it is before its third argument
+	opened   bool      // the database was asked for on behalf of the request that is not complete
+	prepared bool      // and to prepare for writing
+	moved    time.Time // when one of them last went on
+}
+
+// remainder is a value without its final CR LF if it is a *db.Reader, and otherwise all the rest of a reply. Close may be
+// called again, and during a Read.
+type remainder interface {
+	io.Reader
+	Close()
+}
+
+// sendInParts makes r the next output. The client's further requests wait for its end.
+func (c *conn) sendInParts(r remainder, holds int64) {
+	c.long.going, c.long.holds, c.long.moved = r, holds, c.l.now
 }
 
 // plain reports whether commands run at once and here, and nothing but their replies is sent.
 func (c *conn) plain() bool {
-	return c.known && c.multi == nil && c.far == nil && c.subs.count() == 0 && c.mute == muting{}
+	return c.known && c.multi == nil && c.far == nil && c.subs.count() == 0 && c.mute == muting{} && !c.silent
 }
 
 // sendString answers with the bytes [from, to) of a string, which has them.
 func (c *conn) sendString(tx *db.Tx, key []byte, from, to int64) {
 	if to-from > wholeBytes && c.plain() {
-		c.long.going, c.long.moved = tx.Reader(key, from, to), c.l.now
+		if r := tx.Reader(key, from, to); r != nil {
+			c.sendInParts(r, 0)
+		}
 	}
 	if c.long.going == nil {
 		c.bulk(tx.Part(key, from, to))
@@ -46,17 +62,22 @@ func (c *conn) sendString(tx *db.Tx, key []byte, from, to int64) {
 
 // sendPart reads and sends more of a reply, if all before has left.
 func (c *conn) sendPart() {
-	if c.away || c.in || c.leaving || c.end() > 0 || c.mem.stop != nil || c.closed {
+	if c.away || c.in || c.end() > 0 || c.mem.stop != nil || c.closed {
 		return
 	}
 	if !c.reserve(partBytes, func(error) { c.close() }) { // the protocol cannot refuse in the middle of a reply
 		return
 	}
-	r := c.long.going
+	r, p := c.long.going, c.long.part
+	if p == nil {
+		p = make([]byte, partBytes, partBytes+2)
+	}
+	if c.long.holds > 0 {
+		c.long.part = p
+	}
 	c.away = true
 	c.progress()
 	c.l.wg.Go(func() {
-		p := make([]byte, partBytes, partBytes+2)
 		n, err := r.Read(p)
 		if err != nil {
 			r.Close()
@@ -64,8 +85,10 @@ func (c *conn) sendPart() {
 		c.l.post(func() {
 			c.away, c.out = false, p[:n]
 			if err == io.EOF {
-				c.long.going, c.out = nil, append(c.out, '\r', '\n')
-				c.l.again = append(c.l.again, c)
+				if _, isValue := r.(*db.Reader); isValue {
+					c.out = append(c.out, '\r', '\n')
+				}
+				c.long.going, c.long.part, c.l.again = nil, nil, append(c.l.again, c)
 			} else if err != nil { // which the protocol cannot say in the middle of a reply
 				c.close()
 			}

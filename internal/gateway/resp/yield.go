@@ -59,7 +59,7 @@ func (c *conn) finishCommands() bool {
 		c.unblock()
 		c.leave()
 	}
-	return c.leaving || c.in || c.away || c.end() > c.sent || len(c.parser.rest) > 0
+	return c.leaving || c.in || c.away || c.end() > c.sent || c.long.going != nil || len(c.parser.rest) > 0
 }
 
 // holdInput reports whether the client's next requests must stay unread, and disconnects it if it has hung up.

@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bytes"
+	"cmp"
 	"math"
 	"slices"
 
@@ -304,54 +305,59 @@ type zquery struct {
 	scores        bool  // wanted in the reply
 }
 
-// query returns the members in a range, of which from is the first end and to the
-// second, as the client gave them.
-func (c *conn) query(tx *db.Tx, q zquery, from, to []byte) (list []pair, ok bool) {
-	if q.back && q.by != 'r' {
+// zrange is a range of a sorted set whose ends have been read.
+type zrange struct {
+	zquery
+	start, stop int64
+	min, max    db.Score
+	low, high   db.Bound
+	empty       bool
+}
+
+// query reads a range, of which from is the first end and to the second, as the client gave them. It also checks the key's type.
+func (c *conn) query(tx *db.Tx, q zquery, from, to []byte) (r zrange, ok bool) {
+	if r.zquery = q; q.back && q.by != 'r' {
 		from, to = to, from
 	}
-	skip := q.offset
+	switch q.by {
+	case 'r':
+		r.start, r.stop, ok = c.ends(from, to)
+	case 's':
+		r.min, r.max, ok = c.scoreRange(from, to)
+	case 'l':
+		r.low, r.high, r.empty, ok = c.nameRange(from, to)
+	}
+	if !ok {
+		return r, false
+	}
+	_, err := tx.Len(db.ZSet, q.key)
+	return r, c.succeeded(err)
+}
+
+// each calls fn for the members in the range, and returns their number.
+func (r *zrange) each(tx *db.Tx, fn func(member []byte, s db.Score)) (n int) {
+	skip := r.offset
 	add := func(m []byte, s db.Score) bool {
 		if skip--; skip >= 0 {
 			return true
 		}
-		if q.limit >= 0 && int64(len(list)) >= q.limit {
+		if r.limit >= 0 && int64(n) >= r.limit {
 			return false
 		}
-		tx.Hold(len(m))
-		list = append(list, pair{m, s})
+		fn(m, s)
+		n++
 		return true
 	}
-	var err error
-	switch q.by {
-	case 'r':
-		start, stop, ok := c.ends(from, to)
-		if !ok {
-			return nil, false
-		}
-		err = tx.ZRanks(q.key, start, stop, q.back, add)
-	case 's':
-		low, high, ok := c.scoreRange(from, to)
-		if !ok {
-			return nil, false
-		}
-		if _, err = tx.Len(db.ZSet, q.key); err == nil && q.offset >= 0 {
-			err = tx.ZScores(q.key, low, high, q.back, add)
-		}
-	case 'l':
-		low, high, empty, ok := c.nameRange(from, to)
-		if !ok {
-			return nil, false
-		}
-		if _, err = tx.Len(db.ZSet, q.key); err == nil && !empty && q.offset >= 0 {
-			err = tx.Each(db.ZSet, q.key, low, high, q.back, func(m []byte, v db.Value) bool { return add(m, db.ScoreOf(v)) })
-		}
+	switch { // The key's type has been checked, so nothing fails.
+	case r.empty || r.offset < 0:
+	case r.by == 'r':
+		_ = tx.ZRanks(r.key, r.start, r.stop, r.back, add)
+	case r.by == 's':
+		_ = tx.ZScores(r.key, r.min, r.max, r.back, add)
+	default:
+		_ = tx.Each(db.ZSet, r.key, r.low, r.high, r.back, func(m []byte, v db.Value) bool { return add(m, db.ScoreOf(v)) })
 	}
-	if err != nil {
-		c.err(err)
-		return nil, false
-	}
-	return list, true
+	return n
 }
 
 // rangeOptions reads what follows the ends of a range. The old commands have some
@@ -406,8 +412,10 @@ func (c *conn) zrange(tx *db.Tx, a [][]byte) {
 		return
 	}
 	q.key = a[1]
-	if list, ok := c.query(tx, q, a[2], a[3]); ok {
-		c.pairs(list, q.scores)
+	if r, ok := c.query(tx, q, a[2], a[3]); ok {
+		c.counted(func() int {
+			return c.pairWidth(q.scores) * r.each(tx, func(m []byte, s db.Score) { c.pair(pair{m, s}, q.scores) })
+		})
 	}
 }
 
@@ -416,20 +424,28 @@ func (c *conn) nameOf(a [][]byte) string { return c.l.s.find(a[0]).name }
 
 // pairs answers with members, and their scores if wanted. It frees each as the reply grows.
 func (c *conn) pairs(list []pair, scores bool) {
-	nested := scores && c.proto == 3
-	if scores && !nested {
-		c.array(2 * len(list))
-	} else {
-		c.array(len(list))
-	}
+	c.array(c.pairWidth(scores) * len(list))
 	for i, p := range list {
-		if list[i].member = nil; nested {
-			c.array(2)
-		}
-		c.bulk(p.member)
-		if scores {
-			c.score(p.score)
-		}
+		list[i].member = nil
+		c.pair(p, scores)
+	}
+}
+
+// pairWidth returns how many elements of an array each call of pair adds.
+func (c *conn) pairWidth(scores bool) int {
+	if scores && c.proto != 3 {
+		return 2
+	}
+	return 1
+}
+
+func (c *conn) pair(p pair, scores bool) {
+	if scores && c.proto == 3 {
+		c.array(2)
+	}
+	c.bulk(p.member)
+	if scores {
+		c.score(p.score)
 	}
 }
 
@@ -439,7 +455,12 @@ func (c *conn) zrangestore(tx *db.Tx, a [][]byte) {
 		return
 	}
 	q.key = a[2]
-	if list, ok := c.query(tx, q, a[3], a[4]); ok {
+	if r, ok := c.query(tx, q, a[3], a[4]); ok {
+		var list []pair
+		r.each(tx, func(m []byte, s db.Score) {
+			tx.Hold(len(m))
+			list = append(list, pair{m, s})
+		})
 		c.storePairs(tx, a[1], list)
 	}
 }
@@ -625,14 +646,8 @@ func (c *conn) zcombine(tx *db.Tx, a [][]byte) {
 		c.storePairs(tx, a[1], list)
 		return
 	}
-	slices.SortFunc(list, func(a, b pair) int {
-		if a.score != b.score {
-			if a.score < b.score {
-				return -1
-			}
-			return 1
-		}
-		return bytes.Compare(a.member, b.member)
+	tx.Compute(len(list), func() {
+		slices.SortFunc(list, func(a, b pair) int { return cmp.Or(cmp.Compare(a.score, b.score), bytes.Compare(a.member, b.member)) })
 	})
 	c.pairs(list, o.scores)
 }
@@ -717,6 +732,7 @@ func (c *conn) combinePairs(tx *db.Tx, op byte, keys [][]byte, o combining) ([]p
 		}
 		if o.weights != nil && op != 'd' {
 			for m, s := range sources[i] {
+				tx.Step(1)
 				sources[i][m] = c.weigh(s, o.weights[i])
 			}
 		}
@@ -726,6 +742,7 @@ func (c *conn) combinePairs(tx *db.Tx, op byte, keys [][]byte, o combining) ([]p
 		switch op {
 		case 'u':
 			for m, s := range next {
+				tx.Step(1)
 				if have, both := result[m]; both {
 					s = c.aggregate(o.aggregate, have, s)
 				}
@@ -733,6 +750,7 @@ func (c *conn) combinePairs(tx *db.Tx, op byte, keys [][]byte, o combining) ([]p
 			}
 		case 'i':
 			for m, have := range result {
+				tx.Step(1)
 				if s, both := next[m]; both {
 					result[m] = c.aggregate(o.aggregate, have, s)
 				} else {
@@ -741,12 +759,14 @@ func (c *conn) combinePairs(tx *db.Tx, op byte, keys [][]byte, o combining) ([]p
 			}
 		case 'd':
 			for m := range next {
+				tx.Step(1)
 				delete(result, m)
 			}
 		}
 	}
 	list := make([]pair, 0, len(result))
 	for m, s := range result {
+		tx.Step(1)
 		list = append(list, pair{[]byte(m), s})
 	}
 	return list, nil

@@ -152,6 +152,7 @@ func (tx *Tx) Leave() Mark {
 	}
 	tx.closeIdle()
 	tx.forget()
+	tx.scheduler, tx.lowerLimit = nil, 0
 	tx.db.turn.Unlock()
 	return mark
 }

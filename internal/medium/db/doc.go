@@ -22,6 +22,8 @@
 // the garbage collector's work (shelf); only the rest is looked for in Pebble. Who knows what
 // the next commands will ask for has that read before their turn, side by side (Tx.Ahead).
 //
+// A long command may pause in its turn (Scheduler), or read from a Snapshot instead.
+//
 // Update and View do all three. So a thousand changes of one counter between two
 // syncs are one record, and a reply costs no more than a map look-up.
 //

@@ -49,6 +49,7 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 	if tx.hidden(lo) {
 		return it
 	}
+	tx.Step(fetchSteps)
 	from, to := tx.gaps.narrow(lo, hi)
 	p, err := tx.newIter(from, to)
 	if err != nil {
@@ -138,7 +139,7 @@ func (tx *Tx) inOrder() []*rec {
 	if len(more) == 0 {
 		return tx.order
 	}
-	slices.SortFunc(more, byKey)
+	tx.Compute(len(more), func() { slices.SortFunc(more, byKey) })
 	merged := make([]*rec, 0, len(tx.dirty))
 	for _, r := range tx.order {
 		for len(more) > 0 && more[0].key < r.key {
@@ -153,6 +154,7 @@ func (tx *Tx) inOrder() []*rec {
 // next goes to the next record and reports whether there is one. Its key and val
 // are valid until the next call.
 func (it *iter) next() bool {
+	it.tx.Step(1 + (len(it.key)+len(it.val))/StepBytes)
 	for {
 		if it.used {
 			it.used = false

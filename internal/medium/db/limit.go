@@ -1,6 +1,7 @@
 package db
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -40,12 +41,16 @@ type usage struct {
 }
 
 // MaxBytes returns how much memory a unit may take, apart from its largest value.
-func (tx *Tx) MaxBytes() int { return tx.db.maxUnitBytes }
+func (tx *Tx) MaxBytes() int { return cmp.Or(tx.lowerLimit, tx.db.maxUnitBytes) }
+
+// LowerLimit lowers MaxBytes for the units that follow, until it is called with 0 or the turn ends.
+func (tx *Tx) LowerLimit(bytes int) { tx.lowerLimit = min(bytes, tx.db.maxUnitBytes) }
 
 // Hold counts an element of so many bytes that the command keeps until it ends, and may abort it.
 func (tx *Tx) Hold(bytes int) {
 	tx.usage.gathered += bytes + elementCost
 	tx.checkLimit(bytes)
+	tx.Step(1)
 }
 
 // holdChange counts the bytes of a changed record, and may abort the unit.
@@ -59,7 +64,7 @@ func (tx *Tx) holdChange(bytes int) {
 // checkLimit aborts work that is over the limit, after it has taken up a value of so many bytes.
 func (tx *Tx) checkLimit(value int) {
 	u := &tx.usage
-	if u.largest = max(u.largest, value); max(u.changed-u.largest, 0)+max(u.gathered-u.largest, 0) > tx.db.maxUnitBytes {
+	if u.largest = max(u.largest, value); max(u.changed-u.largest, 0)+max(u.gathered-u.largest, 0) > tx.MaxBytes() {
 		tx.Abort(ErrMemory)
 	}
 }

@@ -62,8 +62,8 @@ func (tx *Tx) Random(kind Kind, key []byte, n int, rng *rand.Rand) (names [][]by
 		names, values = tx.randomFields(w, n, rng)
 		return names, values, nil
 	}
-	pick := choose(int(w.count), n, rng)
-	if w.count > rankFar && int64(n) < w.count/(2*rankBlock)+2 && tx.txn == nil {
+	pick := tx.choose(int(w.count), n, rng)
+	if w.count > rankFar && int64(n) < w.count/(2*rankBlock)+2 && tx.hasRanks() {
 		for _, rank := range pick {
 			name := tx.nameAt(prefixElement, w, int64(rank))
 			names = append(names, name)
@@ -83,6 +83,17 @@ func (tx *Tx) Random(kind Kind, key []byte, n int, rng *rand.Rand) (names [][]by
 		}
 	}
 	return names, values, nil
+}
+
+// choose offloads a large choice. That gets a generator of its own, since others may use rng meanwhile.
+func (tx *Tx) choose(count, n int, rng *rand.Rand) []int {
+	if min(n, count) < offloadSteps {
+		return choose(count, n, rng)
+	}
+	var list []int
+	own := rand.New(rand.NewPCG(rng.Uint64(), rng.Uint64()))
+	tx.Compute(offloadSteps, func() { list = choose(count, n, own) })
+	return list
 }
 
 // choose returns n of the numbers below count, ascending.

@@ -6,31 +6,50 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/atollstore/atoll/internal/base/atoll"
 )
 
 // Snapshot is a database as it was at one moment. One goroutine at a time may use it.
 type Snapshot struct {
 	view Tx
+	snap *pebble.Snapshot
+	mark Mark
 }
 
 // Snapshot calls fn with the present state, once that is durable. Turns go on meanwhile. Close
 // waits for fn, and cancels its context first.
 func (db *DB) Snapshot(ctx context.Context, fn func(context.Context, *Snapshot) error) error {
 	tx := db.Enter()
+	s, err := tx.Snapshot()
+	tx.Leave()
+	if err != nil {
+		return err
+	}
+	return s.Use(ctx, fn)
+}
+
+// Snapshot ends the unit and returns the present state. The caller must call its method Use, outside of the turn.
+func (tx *Tx) Snapshot() (*Snapshot, error) {
+	db := tx.db
 	if !db.version && len(tx.dirty) > 0 {
 		tx.apply(false)
 	}
 	if err := db.Err(); err != nil {
-		tx.Leave()
-		return err
+		return nil, err
 	}
-	snap := db.index.NewSnapshot()
-	s := &Snapshot{Tx{db: db, base: snap, frozen: true, now: tx.now, recs: make(map[string]*rec), counters: tx.counters}}
+	s := &Snapshot{snap: db.index.NewSnapshot(), mark: tx.Mark()}
+	s.view = Tx{db: db, base: s.snap, frozen: true, now: tx.now, recs: make(map[string]*rec), counters: tx.counters}
 	db.readers.Add(1)
-	mark := tx.Leave()
+	return s, nil
+}
+
+// Use is the rest of DB.Snapshot. It releases the snapshot.
+func (s *Snapshot) Use(ctx context.Context, fn func(context.Context, *Snapshot) error) error {
+	db := s.view.db
 	defer db.readers.Done()
-	defer snap.Close()
+	defer s.snap.Close()
 
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
@@ -43,7 +62,7 @@ func (db *DB) Snapshot(ctx context.Context, fn func(context.Context, *Snapshot) 
 		case <-ctx.Done():
 		}
 	})
-	if err := db.Sync(ctx, mark); err != nil {
+	if err := db.Sync(ctx, s.mark); err != nil {
 		return err
 	}
 	err := s.view.call(func(*Tx) error { return fn(ctx, s) })
@@ -51,6 +70,20 @@ func (db *DB) Snapshot(ctx context.Context, fn func(context.Context, *Snapshot) 
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return nil
+}
+
+// Read runs a command that changes nothing, with a scheduler. It returns an error if that has aborted the command.
+func (s *Snapshot) Read(scheduler Scheduler, command func(*Tx)) error {
+	s.view.scheduler = scheduler
+	return s.view.Reading(func() { command(&s.view) })
+}
+
+// Forget frees the records that Read has kept so far.
+func (s *Snapshot) Forget() {
+	if tx := &s.view; len(tx.recs) > 0 {
+		clear(tx.recs)
+		tx.spare, tx.blank = nil, nil
+	}
 }
 
 // Libraries returns the texts of all libraries of functions by name.

@@ -45,7 +45,10 @@ type Tx struct {
 
 	trial *error // In Snapshot.Try, it gets the first read error.
 
-	work int64 // see DB.Work
+	work       int64 // see DB.Work
+	scheduler  Scheduler
+	lowerLimit int // This replaces DB.maxUnitBytes unless it is 0.
+	steps      int // These steps were done since the last Yield.
 
 	firstRow firstRow
 	gaps     gaps
@@ -134,6 +137,7 @@ func (tx *Tx) newRow() *row {
 // cached returns the rec of a storage key if it is in memory. The caller may change it.
 func (tx *Tx) cached(key []byte) *rec {
 	tx.work++
+	tx.Step(1)
 	r := tx.recs[string(key)]
 	if r == nil {
 		return nil
@@ -148,6 +152,9 @@ func (tx *Tx) cached(key []byte) *rec {
 // is changed.
 func (tx *Tx) forget() {
 	if (tx.size > tx.db.memory.share() || len(tx.recs) > recsMost) && len(tx.dirty) == 0 {
+		if len(tx.recs) > 16*recsMost { // A map keeps its size, and each clear would take as long.
+			tx.recs = make(map[string]*rec)
+		}
 		clear(tx.recs)
 		tx.size, tx.appliedSize = 0, 0
 		tx.spare, tx.blank = nil, nil // their arrays hold the values of forgotten recs
@@ -203,6 +210,7 @@ func (tx *Tx) fetch(key []byte) []byte {
 			return val
 		}
 	}
+	tx.Step(fetchSteps)
 	begun := time.Now()
 	v, closer, err := tx.readerOf(key).Get(key)
 	tx.waited(time.Since(begun))
@@ -279,6 +287,7 @@ func (tx *Tx) put(r *rec, val []byte) {
 	tx.size += len(val)
 	r.val = val
 	tx.touch(r)
+	tx.Step(len(val) / StepBytes)
 }
 
 // del removes a record.
@@ -346,7 +355,7 @@ func (tx *Tx) findRow(space byte, name []byte, whole bool) *rec {
 // expired returns what an expired key is: nothing. Where that can be written it
 // is removed at once.
 func (tx *Tx) expired(r *rec) *rec {
-	if tx.db.version {
+	if tx.db.version || tx.frozen {
 		return &rec{key: r.key, row: &row{}}
 	}
 	if tx.conceal(r, r.row.expire) {
@@ -549,6 +558,10 @@ func (tx *Tx) batchBytes() (n int) {
 // apply gives what has changed to Pebble as one batch. With sync, the caller has
 // to wait for it, and it is nil if there is nothing to wait for.
 func (tx *Tx) apply(sync bool) *pebble.Batch {
+	if steps := tx.batchSteps(); !sync && tx.scheduler != nil && steps >= offloadSteps {
+		tx.Compute(steps, func() { tx.apply(false) })
+		return nil
+	}
 	b := tx.build(sync)
 	switch index := tx.db.index; {
 	case b == nil:

@@ -71,7 +71,7 @@ func (tx *Tx) Whole(fn func() error) error {
 		tx.db.publish(tx.withheld...)
 		return nil
 	}
-	tx.rollBackUnit()
+	tx.Compute(len(tx.dirty)-u.earlier, tx.rollBackUnit)
 	before.seq = tx.counters.seq
 	tx.counters = before
 	return err

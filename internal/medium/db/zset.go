@@ -152,7 +152,7 @@ func (tx *Tx) ZRanks(key []byte, start, stop int64, back bool, fn func(member []
 	if n-start <= min(start, zfewRanks) {
 		return tx.zfromOtherEnd(key, start, stop, n, back, fn)
 	}
-	if start > rankFar && tx.txn == nil {
+	if start > rankFar && tx.hasRanks() {
 		return tx.zfrom(key, start, stop, n, back, fn)
 	}
 	var i int64
@@ -194,7 +194,7 @@ func (tx *Tx) ZRank(key, member []byte, back bool) (int64, Score, error) {
 	if err != nil || !ok {
 		return -1, 0, err
 	}
-	if r, _ := tx.get(ZSet, key); r.row.count > rankFar && tx.txn == nil {
+	if r, _ := tx.get(ZSet, key); r.row.count > rankFar && tx.hasRanks() {
 		rank := tx.before(prefixScore, r.row, string(scoreKey(nil, 0, s, member)[9:]))
 		if back {
 			rank = r.row.count - 1 - rank

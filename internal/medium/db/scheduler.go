@@ -1,0 +1,66 @@
+package db
+
+// Scheduler lets the holder of a turn do other work during a long command. The turn goes on meanwhile, so the
+// command stays atomic.
+type Scheduler interface {
+	// Yield is called after every few steps of work, and may pause or abort the command.
+	Yield()
+	// Offload runs long work that does not yield, possibly on another goroutine, and returns after it.
+	Offload(work func())
+}
+
+// A step is about as much work as one record in memory.
+const (
+	yieldSteps   = 64
+	offloadSteps = 8192
+	// fetchSteps is for a read from the index, which may wait for a disk.
+	fetchSteps = 16
+	// StepBytes is how many bytes of a value count as a step.
+	StepBytes = 1 << 10
+)
+
+// SetScheduler sets the scheduler until the turn ends. It may be nil.
+func (tx *Tx) SetScheduler(s Scheduler) { tx.scheduler = s }
+
+// Step counts work, and may pause or abort the command.
+func (tx *Tx) Step(steps int) {
+	if tx.scheduler != nil {
+		tx.advance(steps)
+	}
+}
+
+func (tx *Tx) advance(steps int) {
+	if tx.steps += steps; tx.steps >= yieldSteps {
+		tx.steps = 0
+		tx.scheduler.Yield()
+	}
+}
+
+// Compute runs work of about so many steps that cannot call Step, such as a sort. The work must use only
+// the Tx and the command's own memory.
+func (tx *Tx) Compute(steps int, work func()) {
+	s := tx.scheduler
+	if s == nil || steps < offloadSteps {
+		work()
+		tx.Step(steps)
+		return
+	}
+	tx.scheduler = nil
+	defer func() { tx.scheduler = s }()
+	s.Offload(work)
+}
+
+// ApplyLarge gives a large change to the index now, so that no later turn has to wait for that. It ends the unit.
+func (tx *Tx) ApplyLarge() {
+	if tx.scheduler != nil && tx.batchSteps() >= offloadSteps {
+		tx.apply(false)
+	}
+}
+
+// batchSteps returns about how much work the next batch is.
+func (tx *Tx) batchSteps() int {
+	if len(tx.dirty) == 0 {
+		return 0
+	}
+	return len(tx.dirty) + (tx.size-tx.appliedSize)/StepBytes
+}
