@@ -313,7 +313,7 @@ func (c *conn) runMulti(p plan, changed *part) {
 		if t != nil && changed != nil {
 			t.afterCommands(changed.o.DB)
 		}
-		if changed != nil {
+		if changed != nil && c.l.held(changed.o.DB) != nil {
 			changed.tx.ApplyLarge()
 		}
 	}

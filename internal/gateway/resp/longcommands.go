@@ -16,11 +16,15 @@ import (
 // maxFastArgs is the largest number of arguments with which a fast command needs no job.
 const maxFastArgs = 128
 
-// fastFlags marks frequent commands whose work grows only with their arguments. They save the cost of a job.
+// fastFlags marks the commands whose work grows only with their arguments, unless they are given a count. They save the
+// cost of a job, which is as much as that of a GET.
 func fastFlags(name string) flags {
-	const names = " get set setnx setex psetex mget mset incr incrby decr decrby strlen del unlink exists type expire pexpire ttl pttl" +
-		" hset hmset hget hmget hdel hlen hexists hincrby lpush rpush lpop rpop blpop brpop llen sadd srem sismember scard" +
-		" zadd zincrby zrem zscore zcard "
+	const names = " get set setnx setex psetex mget mset msetnx incr incrby incrbyfloat decr decrby strlen getbit" +
+		" del unlink exists touch type rename renamenx expire pexpire expireat pexpireat persist ttl pttl expiretime pexpiretime" +
+		" hset hsetnx hmset hget hmget hdel hlen hstrlen hexists hincrby hincrbyfloat" +
+		" lpush rpush lpushx rpushx lpop rpop blpop brpop lmove blmove rpoplpush brpoplpush llen lindex lset" +
+		" sadd srem smove sismember smismember scard zadd zincrby zrem zscore zmscore zcard zpopmin zpopmax bzpopmin bzpopmax" +
+		" geoadd geopos geodist xadd xlen xack "
 	if strings.Contains(names, " "+name+" ") {
 		return fast
 	}
@@ -31,6 +35,7 @@ func fastFlags(name string) flags {
 // a paused command.
 func (c *conn) needsJob(cmd *command, need demand, a [][]byte) bool {
 	short := cmd.flags&fast != 0 && len(a) <= maxFastArgs && len(c.parser.rest) <= wholeBytes && !cmd.needsRollback(need, a)
+	short = short && (cmd.name != "xadd" || is(a[2], "*")) // Its options may trim the stream.
 	return !short && (cmd.flags&onData != 0 || cmd.name == "migrate") && !c.away && c.long.came == nil
 }
 
