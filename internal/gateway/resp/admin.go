@@ -281,7 +281,7 @@ func (c *conn) validName(name []byte) bool {
 			return false
 		}
 	}
-	return true
+	return c.mayKeep(len(name))
 }
 
 func (c *conn) client(_ *db.Tx, a [][]byte) {

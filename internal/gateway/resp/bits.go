@@ -199,16 +199,14 @@ func (c *conn) bitop(tx *db.Tx, a [][]byte) {
 		c.fail("ERR BITOP NOT must be called with a single source key.")
 		return
 	}
-	var sources [][]byte
-	longest := 0
+	var longest int64
 	for _, key := range a[3:] {
-		v, err := tx.Get(key)
-		if err != nil {
-			c.err(err)
+		tx.ForgetReads()
+		n, ok := c.stringLen(tx, key)
+		if !ok {
 			return
 		}
-		sources = append(sources, v.Text())
-		longest = max(longest, len(v.Text()))
+		longest = max(longest, n)
 	}
 	if longest == 0 {
 		tx.Del(c.stringKind(), a[2])
@@ -216,29 +214,38 @@ func (c *conn) bitop(tx *db.Tx, a [][]byte) {
 		return
 	}
 	out := make(db.Value, 1+longest)
-	copy(out[1:], sources[0])
-	for i := range longest {
-		p := &out[1+i]
-		if is(op, "not") {
-			*p = ^*p
+	for i, key := range a[3:] {
+		how := op[0] | 0x20
+		if i == 0 && how != 'n' {
+			how = 'o'
 		}
-		for _, s := range sources[1:] {
-			var b byte
-			if i < len(s) {
-				b = s[i]
-			}
-			switch op[0] | 0x20 {
-			case 'a':
-				*p &= b
-			case 'o':
-				*p |= b
-			case 'x':
-				*p ^= b
-			}
-		}
+		tx.ForgetReads()
+		eachWindow(tx, key, 0, 8*longest, func(s []byte, base, _, to int64) bool {
+			combineBits(how, out[1+base/8:][:to/8], s)
+			return true
+		})
 	}
 	tx.Set(a[2], out, false)
-	c.int(int64(longest))
+	c.int(longest)
+}
+
+// combineBits applies a source, which is zeros after its end, to the result of BITOP; how is a, o, x or n.
+func combineBits(how byte, out, s []byte) {
+	for i, b := range s {
+		switch how {
+		case 'a':
+			out[i] &= b
+		case 'o':
+			out[i] |= b
+		case 'x':
+			out[i] ^= b
+		case 'n':
+			out[i] = ^b
+		}
+	}
+	if how == 'a' {
+		clear(out[len(s):])
+	}
 }
 
 // field is one operation of BITFIELD.

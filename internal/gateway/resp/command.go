@@ -32,7 +32,7 @@ const (
 	fieldExpiry // see Options.OlderServers
 	onData      // works on keys, and runs no script
 	unbounded   // see limitFlags
-	yields      // writes, and answers with a stored value
+	yields      // writes, and answers with a stored value or may change far more than its arguments
 )
 
 // command is a command of Redis.

@@ -13,7 +13,7 @@ import (
 )
 
 // Our own payload, which keeps the types of MiMei's values and exact integer scores. COPY and MOVE
-// use it, DUMP gives it in split databases, and RESTORE takes it beside Redis's (rdbload.go).
+// use it for small keys and between servers, DUMP gives it in split databases, and RESTORE takes it beside Redis's (rdbload.go).
 //
 //	payload = "ATKV" version:1 kind:1 ints:1 element… crc32c:4
 //	          ints is 1 if scores are integers (of split databases)
@@ -87,8 +87,8 @@ func sealed(b []byte) []byte {
 // hasFieldExpiry reports whether a payload of ours is of a hash with fields that expire.
 func hasFieldExpiry(p []byte) bool { return p[4] == dumpTimed && db.Kind(p[5]) == db.Hash }
 
-// unpack reads a payload into functions that make its elements; nil if it is none.
-func unpack(split bool, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)) {
+// unpack reads a payload into functions that make its elements; nil if it is none. hold is db.Tx.Hold.
+func unpack(split bool, p []byte, hold func(int)) (kind db.Kind, put func(tx *db.Tx, key []byte)) {
 	n := len(p) - dumpTail
 	if n < dumpHead || !bytes.HasPrefix(p, []byte(dumpMagic)) || p[4] != dumpVersion && !hasFieldExpiry(p) ||
 		binary.BigEndian.Uint32(p[n:]) != crc32.Checksum(p[:n], crc32.MakeTable(crc32.Castagnoli)) {
@@ -108,6 +108,7 @@ func unpack(split bool, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)
 				rest = nil
 				return nil
 			}
+			hold(int(size))
 			part := bytes.Clone(rest[m : m+int(size)])
 			rest = rest[m+int(size):]
 			if part == nil {
@@ -149,7 +150,9 @@ func unpack(split bool, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)
 		return db.None, nil
 	}
 	return kind, func(tx *db.Tx, key []byte) {
+		spiller := tx.Spiller()
 		for i, name := range names {
+			spiller.Step()
 			switch kind {
 			case db.String:
 				tx.Set(key, vals[i], false)
@@ -180,13 +183,13 @@ func (c *conn) dump(tx *db.Tx, a [][]byte) {
 
 // unpackAny reads a payload of either format, and answers if it is refused: put is nil then.
 func (c *conn) unpackAny(tx *db.Tx, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)) {
-	if kind, put = unpack(c.db.DB.Split(), p); put != nil {
+	if kind, put = unpack(c.db.DB.Split(), p, tx.Hold); put != nil {
 		if hasFieldExpiry(p) && !c.succeeded(tx.MayExpireFields()) {
 			return kind, nil
 		}
 		return kind, put
 	}
-	kind, size, put, err := unpackRedis(c.db.DB.Split(), tx.MayExpireFields(), p)
+	kind, size, put, err := unpackRedis(c.db.DB.Split(), tx.MayExpireFields(), p, tx.Hold)
 	if err != nil {
 		c.fail(payloadError(err))
 	} else if more := size - int64(len(p)); more > readSize && !tx.Admit(more) { // the request itself was admitted
@@ -302,49 +305,39 @@ func (c *conn) numberOf(a []byte) (name string, ok bool) {
 
 // transfer copies a key, also to another database, and removes it here if it moves.
 func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away bool) {
-	p := pack(tx, c.db.DB.Split(), from)
-	if p == nil {
+	k := &keyCopy{user: c.user, destination: name, source: c.db.DB, kind: tx.Kind(from), from: bytes.Clone(from), key: bytes.Clone(to),
+		replace: replace, share: c.mem.share}
+	if k.kind == db.None {
 		c.int(0)
 		return
 	}
-	if hasFieldExpiry(p) && !c.succeeded(tx.MayExpireFields()) { // as after a restore of the catalog
+	if k.kind == db.Hash && tx.FirstFieldExpiry(from) != 0 && !c.succeeded(tx.MayExpireFields()) { // as after a restore of the catalog
 		return
 	}
-	expire, _ := tx.Expires(db.None, from)
-	var state db.KeyState
-	if away {
-		state = tx.State(from)
+	if !tx.Large(from) {
+		k.pack(tx)
 	}
-	store := func(tx *db.Tx, split bool) bool {
-		if !replace && tx.Exists(db.None, to) {
-			return false
-		}
-		kind, put := unpack(split, p)
-		if put == nil {
-			return false
-		}
-		tx.Del(db.None, to)
-		put(tx, to)
-		if expire != 0 {
-			tx.Expire(kind, to, expire)
-		}
-		return true
-	}
-	if name == c.dbName {
-		c.bool(store(tx, c.db.DB.Split()))
+	switch {
+	case name == c.dbName && k.payload == nil:
+		c.bool(tx.Copy(from, to, replace))
 		return
-	}
-	if c.multi != nil && c.multi.running {
+	case name == c.dbName:
+		c.bool(k.store(tx, c.db.DB.Split()))
+		return
+	case c.multi != nil && c.multi.running:
 		c.fail("ERR a transaction can not copy to another database")
 		return
 	}
-	s, source, user := c.l.s, c.db.DB, c.user
-	from, to = bytes.Clone(from), bytes.Clone(to)
+	var state db.KeyState
+	if away && !c.succeeded(tx.Reading(func() { state = tx.State(from) })) {
+		return
+	}
+	s, source, from := c.l.s, c.db.DB, k.from
 	c.leaveFor(func() func() {
-		ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
-		defer cancel()
-		done, err := s.storeCopy(ctx, &keyCopy{user: user, destination: name, source: source, store: store, key: to, payload: p, expire: expire, replace: replace})
+		done, err := s.storeCopy(k)
 		if err == nil && done && away { // it is there twice for a moment, but never lost
+			ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
+			defer cancel()
 			err = source.Update(ctx, func(tx *db.Tx) error {
 				if tx.Unchanged(from, state) { // else what others have written stays
 					tx.Del(db.None, from)

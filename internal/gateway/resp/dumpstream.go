@@ -119,12 +119,14 @@ func unpackStream(elements [][]byte) func(tx *db.Tx, key []byte) {
 }
 
 func makeStream(tx *db.Tx, key []byte, parts []streamPart) {
+	spiller := tx.Spiller()
 	s, err := tx.Entries(key, true)
 	if err != nil {
 		return // it was cleared before
 	}
 	var g *db.Group
 	for _, p := range parts[1:] {
+		spiller.Step()
 		switch p.kind {
 		case partEntry:
 			s.Add(p.id(), p.texts)

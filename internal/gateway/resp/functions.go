@@ -113,7 +113,7 @@ func (m *machine) read(c *conn, tx *db.Tx, text string, others []*library) (*lib
 	if !named(lib.name) {
 		return nil, fmt.Errorf("Library names can only contain letters, numbers, or underscores(_) and must be at least one character long")
 	}
-	chunk, err := lua.CompilePrivate("\n"+code, "@user_function", scriptMemory)
+	chunk, err := lua.CompilePrivate("\n"+code, "@user_function", m.server.caches.scriptLimit())
 	if err != nil {
 		return nil, fmt.Errorf("Error compiling function: %w", err)
 	}

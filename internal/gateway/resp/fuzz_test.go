@@ -67,9 +67,9 @@ func FuzzRestore(f *testing.F) {
 	f.Add([]byte("ATKV\x01\x01\x00\x02\x00x\x00\x00\x00\x00"))
 	f.Add([]byte("ATKV\x02\x03\x00\x01f\x02\x00x\x81\x01\x00\x00\x00\x00"))
 	f.Fuzz(func(t *testing.T, p []byte) {
-		unpack(false, p)
+		unpack(false, p, func(int) {})
 		if len(p) > dumpTail { // past the checksum
-			unpack(true, sealed(p[:len(p)-dumpTail]))
+			unpack(true, sealed(p[:len(p)-dumpTail]), func(int) {})
 		}
 	})
 }

@@ -67,6 +67,7 @@ func (c *conn) history(tx *db.Tx, s *db.Entries, g *db.Group, consumer []byte, f
 	var list []db.Delivery
 	if from != db.MaxStreamID() {
 		g.DeliveriesTo(g.Consumer(consumer), from.Next(), db.MaxStreamID(), func(id db.StreamID, d db.Delivery) bool {
+			tx.Hold(0)
 			ids, list = append(ids, id), append(list, d)
 			return int64(len(ids)) < count
 		})
@@ -542,6 +543,7 @@ func (c *conn) xautoclaim(tx *db.Tx, a [][]byte) {
 	tries := count * 10
 	var ids []db.StreamID // one more than are tried
 	g.Deliveries(from, db.MaxStreamID(), func(id db.StreamID, _ db.Delivery) bool {
+		tx.Hold(0)
 		ids = append(ids, id)
 		return int64(len(ids)) <= tries
 	})
@@ -624,7 +626,7 @@ func (c *conn) infoGroups(s *db.Entries) {
 		c.text("name")
 		c.bulk(g.Name)
 		c.text("consumers")
-		c.int(int64(len(g.Consumers())))
+		c.int(g.ConsumerCount())
 		c.text("pending")
 		c.int(g.Pending)
 		c.text("last-delivered-id")

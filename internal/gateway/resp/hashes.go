@@ -259,6 +259,7 @@ func (c *conn) pick(tx *db.Tx, kind db.Kind, key []byte, n int64) (names [][]byt
 	for range -n { // Each draw repeats an earlier element as often as one from the whole key would.
 		i := min(rng.Int64N(size), used)
 		used = max(used, i+1)
+		tx.Hold(0)
 		names, values = append(names, some[i]), append(values, vals[i])
 	}
 	return names, values, err

@@ -202,6 +202,7 @@ func murmur(p []byte, seed uint64) uint64 {
 func (c *conn) sketched(tx *db.Tx, keys [][]byte) (s *sketch, ok bool) {
 	s = new(sketch)
 	for _, key := range keys {
+		tx.ForgetReads()
 		v, err := tx.Get(key)
 		if err != nil {
 			c.err(err)

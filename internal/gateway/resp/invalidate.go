@@ -14,12 +14,10 @@ import (
 // (Q7), so it is pending until the round ends.
 
 const (
-	// maxTrackedBytes bounds the keys that a server remembers for all clients. Beyond it, some keys
-	// of the client with the most are invalidated.
-	maxTrackedBytes = 32 << 20
 	trackedKeyBytes = 160 // A tracked key takes about this much besides its name.
 
-	// maxPendingBytes bounds what waits for one client. Beyond it, everything is invalidated.
+	// maxPendingBytes bounds what waits for one client, as caches.pendingLimit does for all. Beyond either, everything
+	// is invalidated.
 	maxPendingBytes = 1 << 20
 	pendingKeyBytes = 32
 
@@ -37,6 +35,8 @@ type tracking struct {
 	dbs      map[*db.DB]*trackedDB
 	due      map[*tracker]struct{} // These trackers have pending invalidations.
 	bytes    int                   // This is the size of all trackers' keys.
+
+	pendingBytes int // This is at least the size of all trackers' invalidations.
 }
 
 func newTracking() tracking {
@@ -82,6 +82,14 @@ func (p *invalidations) merge(o invalidations) {
 	for key := range o.keys {
 		p.add(key)
 	}
+}
+
+// size returns the memory that the keys take.
+func (p *invalidations) size() int {
+	if p.keys == nil {
+		return 0
+	}
+	return p.bytes
 }
 
 func (p *invalidations) empty() bool { return !p.all && !p.moved && len(p.keys) == 0 }
@@ -208,21 +216,22 @@ func (t *tracker) remember(c *conn, cmd *command, tx *db.Tx, a [][]byte) {
 		t.keys[key], t.on.readers[key] = struct{}{}, append(t.on.readers[key], t)
 		t.peak, t.on.peak = max(t.peak, len(t.keys)), max(t.on.peak, len(t.on.readers))
 		t.bytes, all.bytes = t.bytes+size, all.bytes+size
-		if all.bytes > maxTrackedBytes {
-			all.evict()
-		}
+		all.evict(c.l.s.caches.trackedLimit())
 	}
 }
 
-// evict invalidates keys to free memory. It frees many in one call, since it has to scan all clients.
-func (all *tracking) evict() {
-	const evictBytes = maxTrackedBytes / 128
-	for all.bytes > maxTrackedBytes-evictBytes {
+// evict invalidates keys of the clients with the most if all take more than limit. It frees many in one call, since it
+// has to scan all clients.
+func (all *tracking) evict(limit int) {
+	if all.bytes <= limit {
+		return
+	}
+	for goal := limit - limit/128; all.bytes > goal; {
 		largest := slices.MaxFunc(slices.Collect(maps.Keys(all.trackers)), func(a, b *tracker) int { return a.bytes - b.bytes })
 		for key := range largest.keys {
 			largest.forget(key)
 			largest.invalidate(key)
-			if all.bytes <= maxTrackedBytes-evictBytes {
+			if all.bytes <= goal {
 				break
 			}
 		}
@@ -307,8 +316,13 @@ func (t *tracker) prefixOf(key string) int {
 }
 
 func (t *tracker) invalidate(key string) {
+	all, before := &t.c.l.tracking, t.pending.size()
+	if all.pendingBytes > t.c.l.s.caches.pendingLimit() {
+		t.invalidateAll()
+	}
 	t.pending.add(key)
-	t.c.l.tracking.due[t] = struct{}{}
+	all.pendingBytes += t.pending.size() - before
+	all.due[t] = struct{}{}
 }
 
 func (t *tracker) invalidateAll() {
@@ -335,10 +349,13 @@ func (l *loop) pushInvalidations() {
 			on.lose()
 		}
 	}
+	l.tracking.pendingBytes = 0
 	for t := range l.tracking.due {
 		t.keys = shrunk(t.keys, &t.peak)
 		t.push()
+		l.tracking.pendingBytes += t.pending.size() + t.ahead.size()
 	}
+	l.countCaches()
 }
 
 // push sends what is pending, if it can be sent now. No command may be running.

@@ -54,7 +54,7 @@ func (c *conn) del(tx *db.Tx, a [][]byte) {
 func (c *conn) exists(tx *db.Tx, a [][]byte) {
 	var n int64
 	for _, key := range a[1:] {
-		if tx.Exists(db.None, key) {
+		if tx.ForgetReads(); tx.Exists(db.None, key) {
 			n++
 		}
 	}
@@ -122,6 +122,7 @@ type cursors struct {
 	seed  maphash.Seed
 	names map[uint64]string
 	order []uint64
+	bytes int // of the names
 }
 
 const maxCursors = 1 << 16
@@ -130,18 +131,20 @@ func newCursors() *cursors {
 	return &cursors{seed: maphash.MakeSeed(), names: make(map[uint64]string)}
 }
 
-func (cs *cursors) keep(name string) uint64 {
+func (cs *cursors) keep(name string, maxBytes int) uint64 {
 	n := maphash.String(cs.seed, name) >> 11 // clients in JavaScript make it a float, exact to 53 bits
 	if n == 0 {
 		n = 1
 	}
 	if _, known := cs.names[n]; !known {
-		if len(cs.order) == maxCursors {
+		for len(cs.order) == maxCursors || len(cs.order) > 0 && cs.bytes+len(name) > maxBytes {
+			cs.bytes -= len(cs.names[cs.order[0]])
 			delete(cs.names, cs.order[0])
 			cs.order = cs.order[1:]
 		}
 		cs.order = append(cs.order, n)
 	}
+	cs.bytes += len(name) - len(cs.names[n])
 	cs.names[n] = name
 	return n
 }
@@ -247,7 +250,7 @@ func (c *conn) scanned(last string) {
 	c.noteScan(last != "")
 	var n uint64
 	if last != "" {
-		n = c.l.s.cursors.keep(last)
+		n = c.l.s.cursors.keep(last, c.l.s.caches.cursorLimit())
 	}
 	c.array(2)
 	c.text(strconv.FormatUint(n, 10))

@@ -19,8 +19,9 @@ var errAwaitMemory = errors.New("the reply has to wait for memory")
 func limitFlags(name string) (f flags) {
 	const (
 		many = " lpop rpop lmpop blmpop lrem spop zpopmin zpopmax zmpop bzmpop zremrangebyrank zremrangebyscore" +
-			" zremrangebylex hgetdel hgetex xreadgroup xclaim xautoclaim xgroup restore "
-		one = " lpop rpop blpop brpop lmove blmove rpoplpush brpoplpush spop zpopmin zpopmax bzpopmin bzpopmax getdel getex getset "
+			" zremrangebylex hgetdel hgetex xreadgroup xclaim xautoclaim xgroup restore bitfield "
+		one = " lpop rpop blpop brpop lmove blmove rpoplpush brpoplpush spop zpopmin zpopmax bzpopmin bzpopmax getdel getex getset" +
+			" setbit setrange pfadd ltrim xtrim "
 	)
 	if name = " " + name + " "; strings.Contains(many, name) {
 		f |= unbounded

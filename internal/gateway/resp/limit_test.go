@@ -61,7 +61,7 @@ func TestLargeCommandsAreRefused(t *testing.T) {
 		}
 	}
 	for _, command := range []string{"LPOP l 200", "LMPOP 1 l LEFT COUNT 200", "SPOP s 200", "ZPOPMIN z 200", "ZREMRANGEBYRANK z 0 99",
-		"XREADGROUP GROUP g c STREAMS x >", "COPY h new", "SUNIONSTORE new s", "ZRANGESTORE new z 0 -1"} {
+		"XREADGROUP GROUP g c STREAMS x >", "SUNIONSTORE new s", "ZRANGESTORE new z 0 -1"} {
 		a := strings.Fields(command)
 		refused(command, c.do(a...))
 		c.do("MULTI")

@@ -99,10 +99,7 @@ func (c *conn) lpop(tx *db.Tx, a [][]byte) {
 // popSome answers with n elements taken off an end.
 func (c *conn) popSome(tx *db.Tx, key []byte, left bool, n int64) {
 	c.array(int(n))
-	for range n {
-		v, _ := tx.Pop(key, left)
-		c.value(v)
-	}
+	tx.PopMany(key, left, n, c.value)
 }
 
 func (c *conn) llen(tx *db.Tx, a [][]byte) { c.length(tx, db.List, a[1]) }

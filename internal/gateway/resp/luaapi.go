@@ -282,7 +282,7 @@ func (m *machine) command(s *lua.State) lua.Value {
 // countRecords charges the script for what the database keeps in memory until it is unlocked: the records that its
 // commands have read or written.
 func (r *scriptRun) countRecords(s *lua.State) {
-	const step = 8 << 20
+	step := r.client.l.s.caches.scriptLimit() / 32
 	estimate := r.tx.MemoryEstimate()
 	if estimate < r.records.estimate+max(step, r.records.charged/8) {
 		return

@@ -14,9 +14,8 @@ import (
 
 // These constants limit the interpreters that are kept between scripts.
 const (
-	maxMachines    = 256
-	machinesMemory = 64 << 20 // The most recently used interpreter does not count.
-	machineSlack   = 2 << 20  // An interpreter may seem to grow by this much before it is measured.
+	maxMachines  = 256
+	machineSlack = 2 << 20 // An interpreter may seem to grow by this much before it is measured.
 )
 
 // machine is the interpreter of one user for one database. Scripts can leave things in it, such
@@ -68,7 +67,7 @@ func (r *scripts) machine(c *conn) *machine {
 	}
 	m := &machine{server: r.s}
 	m.state = lua.NewState(lua.Options{
-		MemoryLimit: scriptMemory,
+		MemoryLimit: r.s.caches.scriptLimit(),
 		OnMemory:    m.measured,
 		Interrupt:   &c.l.jobs.tick,
 		OnInterrupt: m.interrupted,
@@ -79,19 +78,22 @@ func (r *scripts) machine(c *conn) *machine {
 	return m
 }
 
-// trim drops the machines of closed databases, and others until the rest is within the limits.
+// trim drops the machines of closed databases, and others until the rest is within the limits. keep may be nil.
 func (r *scripts) trim(keep *machine) {
 	count, bytes := 0, 0
 	r.dropMachines(func(key machineKey, m *machine) bool {
 		if m == keep || m.run.client != nil {
 			return false
 		}
-		if key.db.Err() != nil || count == maxMachines || bytes+m.state.Memory() > machinesMemory {
+		if key.db.Err() != nil || count == maxMachines || bytes+m.state.Memory() > r.s.caches.machineLimit() {
 			return true
 		}
 		count, bytes = count+1, bytes+m.state.Memory()
 		return false
 	})
+	if r.machineBytes = bytes; keep != nil {
+		r.machineBytes += keep.state.Memory()
+	}
 }
 
 func (r *scripts) dropMachines(drop func(machineKey, *machine) bool) {
@@ -117,7 +119,7 @@ func (m *machine) protected(c *conn, run scriptRun, body func(s *lua.State)) (ra
 	m.run.records.before, m.run.records.estimate = run.tx.MemoryEstimate(), run.tx.MemoryEstimate()
 	m.run.claim = c.mem.share.Claim()
 	m.run.client = &conn{l: c.l, fd: -1, in: true, used: [2]*db.DB{c.db.DB}, db: c.db, dbName: c.dbName, user: c.user, known: true, proto: 2, tracker: c.tracker,
-		clientAddr: c.clientAddr, multi: &multi{running: true}, parser: parser{limit: c.parser.limit}, maxReply: scriptMemory / 2}
+		clientAddr: c.clientAddr, multi: &multi{running: true}, parser: parser{limit: c.parser.limit}, maxReply: m.server.caches.scriptLimit() / 2}
 	if j := c.l.jobs.current; j != nil {
 		j.script = &m.run
 	}
@@ -155,7 +157,7 @@ func (m *machine) protected(c *conn, run scriptRun, body func(s *lua.State)) (ra
 	case m.run.fault != nil:
 		panic(m.run.fault)
 	case errors.Is(err, lua.ErrMemory):
-		err = fmt.Errorf("the script used more than %d MB and was stopped; nothing of it was done", scriptMemory>>20)
+		err = fmt.Errorf("the script used more than %d MB and was stopped; nothing of it was done", m.server.caches.scriptLimit()>>20)
 	case errors.Is(err, lua.ErrInternal):
 		m.server.log.Error("internal error in a script; please report it", "err", err)
 	}
@@ -166,7 +168,7 @@ func (m *machine) protected(c *conn, run scriptRun, body func(s *lua.State)) (ra
 // and one limit holds for all: beyond it, the largest is stopped.
 func (m *machine) measured(used, allowed int) error {
 	m.run.memory = used
-	for {
+	for limit := m.server.caches.scriptLimit(); ; {
 		largest, total := &m.run, used
 		for _, j := range m.server.l.jobs.paused {
 			if other := j.script; other.stop == nil {
@@ -176,10 +178,10 @@ func (m *machine) measured(used, allowed int) error {
 				}
 			}
 		}
-		if total <= scriptMemory {
+		if total <= limit {
 			break
 		}
-		largest.stop = fmt.Errorf("the scripts under way used more than %d MB together, and this one was stopped; nothing of it was done", scriptMemory>>20)
+		largest.stop = fmt.Errorf("the scripts under way used more than %d MB together, and this one was stopped; nothing of it was done", limit>>20)
 		if largest == &m.run {
 			return largest.stop
 		}

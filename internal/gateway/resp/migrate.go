@@ -90,28 +90,9 @@ func (c *conn) migrateKeys(tx *db.Tx, a [][]byte) {
 		return
 	}
 	d, total := c.db.DB, 0
-	for _, key := range keys {
-		expiry, exists := tx.Expires(db.None, key)
-		if !exists {
-			continue
-		}
-		p, err := payloadOf(tx, d.Split(), key)
-		total += len(p)
-		if err == nil && total > maxBulk {
-			err = fmt.Errorf("MIGRATE takes up to %s at once: %w", atoll.FormatSize(maxBulk), atoll.ErrTooLarge)
-		}
-		if err != nil {
-			c.err(err)
-			return
-		}
-		k := migratedKey{name: bytes.Clone(key), payload: p, kind: tx.Kind(key)}
-		if !m.copy {
-			k.state = tx.State(key)
-		}
-		if expiry != 0 {
-			k.ttl = max(expiry-tx.Now(), 1)
-		}
-		m.keys = append(m.keys, k)
+	var err error
+	if !c.succeeded(tx.Reading(func() { total, err = m.gather(tx, d.Split(), keys) })) || !c.succeeded(err) {
+		return
 	}
 	if len(m.keys) == 0 {
 		c.status("NOKEY")
@@ -136,6 +117,33 @@ func (c *conn) migrateKeys(tx *db.Tx, a [][]byte) {
 			}
 		}
 	})
+}
+
+// gather reads the keys that exist, and returns the size of their payloads.
+func (m *migration) gather(tx *db.Tx, split bool, keys [][]byte) (total int, err error) {
+	for _, key := range keys {
+		tx.ForgetReads()
+		expiry, exists := tx.Expires(db.None, key)
+		if !exists {
+			continue
+		}
+		p, err := payloadOf(tx, split, key)
+		if total += len(p); err == nil && total > maxBulk {
+			err = fmt.Errorf("MIGRATE takes up to %s at once: %w", atoll.FormatSize(maxBulk), atoll.ErrTooLarge)
+		}
+		if err != nil {
+			return 0, err
+		}
+		k := migratedKey{name: bytes.Clone(key), payload: p, kind: tx.Kind(key)}
+		if !m.copy {
+			k.state = tx.State(key)
+		}
+		if expiry != 0 {
+			k.ttl = max(expiry-tx.Now(), 1)
+		}
+		m.keys = append(m.keys, k)
+	}
+	return total, nil
 }
 
 // send restores the keys at the target, and returns the reply to the first failure.
@@ -199,13 +207,13 @@ func (m *migration) remove(ctx context.Context, d *db.DB) (changed []byte, err e
 	defer cancel()
 	err = d.Update(ctx, func(tx *db.Tx) error {
 		for _, k := range m.keys {
-			if !k.arrived || !tx.Exists(db.None, k.name) {
+			if tx.Next(); !k.arrived || !tx.Exists(db.None, k.name) {
 				continue
 			}
 			// Both checks are needed: the state misses changes of consumer groups, and the payload misses the case that
 			// the target is this database.
 			same := tx.Kind(k.name) == k.kind && tx.Unchanged(k.name, k.state)
-			if same && k.kind != db.Hash { // A hash's payload changes as its fields expire.
+			if same && k.kind == db.Stream {
 				p, err := payloadOf(tx, d.Split(), k.name)
 				same = err == nil && bytes.Equal(p, k.payload)
 			}

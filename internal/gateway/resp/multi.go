@@ -48,6 +48,7 @@ type watch struct {
 	db      *db.DB
 	key     string
 	version uint64
+	total   int // The watches up to this one take so many bytes.
 }
 
 func (c *conn) queue(cmd *command, a [][]byte) {
@@ -90,8 +91,13 @@ func (c *conn) watch(tx *db.Tx, a [][]byte) {
 		c.fail("ERR WATCH inside MULTI is not allowed")
 		return
 	}
+	if !c.mayKeep(stateSize(a[1:], watchBytes)) {
+		c.watched = []watch{{}} // A transaction that was sent without waiting for the reply must fail.
+		return
+	}
 	for _, key := range a[1:] {
-		c.watched = append(c.watched, watch{c.db.DB, string(key), tx.Version(db.None, key)})
+		tx.ForgetReads()
+		c.watched = append(c.watched, watch{c.db.DB, string(key), tx.Version(db.None, key), c.watchedBytes() + 2*len(key) + watchBytes})
 	}
 	c.ok()
 }
@@ -144,6 +150,7 @@ type wanted struct {
 	none  func()               // answers that there was nothing
 	again func()               // begins anew
 	timer *time.Timer
+	bytes int // see mayKeep
 }
 
 // waiting is what the loop knows of a database to whose changes it listens.
@@ -180,9 +187,13 @@ func (c *conn) blockFor(tx *db.Tx, a, keys [][]byte, wait time.Duration, at int,
 		c.leave()
 		return
 	}
+	size := stateSize(a, blockedArgBytes)
+	if !c.mayKeep(size) {
+		return
+	}
 	cloneAll(a)         // keys are among them
 	c.parser.args = nil // they are ours now
-	w := &wanted{db: c.db.DB, kind: kind, try: c.limitRetry(a, try), none: none}
+	w := &wanted{db: c.db.DB, kind: kind, try: c.limitRetry(a, try), none: none, bytes: size}
 	end := time.Now().Add(wait)
 	w.again = func() {
 		switch left := max(time.Until(end), time.Millisecond); {

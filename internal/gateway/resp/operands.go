@@ -50,8 +50,8 @@ func (o operand) find(tx *db.Tx, member []byte) (s db.Score, ok bool) {
 	return s, ok
 }
 
-// intersection returns the common members, at most limit unless that is 0. It scans only the smallest operand.
-func intersection(tx *db.Tx, all []operand, smallest, limit int) (members [][]byte) {
+// intersect calls fn for the common members, at most limit unless that is 0, and counts them. It scans only the smallest operand.
+func intersect(tx *db.Tx, all []operand, smallest, limit int, fn func(member []byte)) (n int64) {
 	others := slices.Concat(all[:smallest], all[smallest+1:])
 	all[smallest].each(tx, func(m []byte, _ db.Value) bool {
 		for _, o := range others {
@@ -59,11 +59,11 @@ func intersection(tx *db.Tx, all []operand, smallest, limit int) (members [][]by
 				return true
 			}
 		}
-		tx.Hold(len(m))
-		members = append(members, m)
-		return len(members) != limit
+		fn(m)
+		n++
+		return n != int64(limit)
 	})
-	return members
+	return n
 }
 
 // difference returns the members that only the first operand has. It scans the smaller operands, and looks into the others.

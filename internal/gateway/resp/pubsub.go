@@ -38,6 +38,8 @@ func (s *Server) hub(user string) *hub {
 // those of shards, of which there is one.
 type subscriptions struct {
 	channels, patterns, shards map[string]struct{}
+
+	bytes int // see mayKeep
 }
 
 func (s *subscriptions) count() int { return len(s.channels) + len(s.patterns) + len(s.shards) }
@@ -61,12 +63,20 @@ func (c *conn) kindOf(name string) (mine *map[string]struct{}, all map[string]ma
 func (c *conn) subscribe(_ *db.Tx, a [][]byte) {
 	name := c.nameOf(a)
 	mine, all, prefix := c.kindOf(name)
+	size := 0
+	for _, ch := range a[1:] {
+		size += subscriptionSize(ch)
+	}
+	if !c.mayKeep(size) {
+		return
+	}
 	for _, ch := range a[1:] {
 		if *mine == nil {
 			*mine = make(map[string]struct{})
 		}
 		if _, had := (*mine)[string(ch)]; !had {
 			c.countSubscription(topic{name, string(ch)}, 1)
+			c.subs.bytes += subscriptionSize(ch)
 		}
 		(*mine)[string(ch)] = struct{}{}
 		key := prefix + string(ch)
@@ -136,6 +146,7 @@ func (c *conn) unsubscribeSome(_ *db.Tx, a [][]byte) {
 	for _, ch := range list {
 		if _, had := (*mine)[string(ch)]; had {
 			c.countSubscription(topic{strings.Replace(name, "un", "", 1), string(ch)}, -1)
+			c.subs.bytes -= subscriptionSize(ch)
 		}
 		delete(*mine, string(ch))
 		drop(all, prefix+string(ch), c)

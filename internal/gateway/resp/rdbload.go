@@ -151,7 +151,7 @@ func (b *builder) addToGroup(g *db.Group, it *rdb.Item) {
 	}
 }
 
-// A payload is stored in one transaction, from memory, and compression lets a small one stand for a vast value. So
+// A payload is stored in one transaction, and compression lets a small one stand for a vast value. So
 // beyond a floor, its bytes and elements must be in proportion to its size. Payloads of our own DUMP always are.
 const (
 	restoreBytes     = 64 << 20
@@ -161,7 +161,8 @@ const (
 
 // unpackRedis checks one of Redis's payloads, and returns a function that makes its value, and
 // how many bytes that takes. A field with an expiry gets the refusal noExpiry, unless that is nil.
-func unpackRedis(split bool, noExpiry error, p []byte) (kind db.Kind, size int64, put func(tx *db.Tx, key []byte), err error) {
+// hold is db.Tx.Hold.
+func unpackRedis(split bool, noExpiry error, p []byte, hold func(int)) (kind db.Kind, size int64, put func(tx *db.Tx, key []byte), err error) {
 	names, items := make(map[string]bool), 0
 	limit := min(max(restoreBytes, restoreExpansion*int64(len(p))), maxRequest)
 	err = rdb.Payload(p, limit, func(it *rdb.Item) error {
@@ -178,6 +179,7 @@ func unpackRedis(split bool, noExpiry error, p []byte) (kind db.Kind, size int64
 			if it.Kind == rdb.Field && it.Time != 0 && noExpiry != nil {
 				return noExpiry
 			}
+			hold(len(it.Name))
 			names[string(it.Name)] = true
 		}
 		items, size = items+1, size+itemBytes(it)
@@ -193,12 +195,13 @@ func unpackRedis(split bool, noExpiry error, p []byte) (kind db.Kind, size int64
 		return db.None, 0, nil, err
 	}
 	return kind, size, func(tx *db.Tx, key []byte) {
-		b := builder{split: split}
+		b, spiller := builder{split: split}, tx.Spiller()
 		b.begin(key, kind)
 		_ = rdb.Payload(p, 0, func(it *rdb.Item) error { // The payload was validated above.
 			if it.Kind == rdb.Key || it.Kind == rdb.EndKey {
 				return nil
 			}
+			spiller.Step()
 			return b.add(tx, it)
 		})
 	}, nil

@@ -104,6 +104,7 @@ func saveValue(w *rdb.Writer, tx *db.Tx, split bool, kind db.Kind, key []byte) (
 	switch kind {
 	case db.String:
 		size, _ := tx.Strlen(key)
+		tx.Hold(int(size))
 		w.Count(size)
 		for at := int64(0); at < size && w.Err() == nil; at += partBytes {
 			w.Raw(tx.Part(key, at, at+partBytes))
@@ -185,6 +186,7 @@ func streamValue(w *rdb.Writer, tx *db.Tx, s *db.Entries) rdb.StreamValue {
 		}
 		group.Pending = func(yield func(rdb.Delivery) bool) {
 			g.Deliveries(db.StreamID{}, db.MaxStreamID(), func(id db.StreamID, d db.Delivery) bool {
+				tx.Hold(0)
 				return w.Err() == nil && yield(rdb.Delivery{ID: rdb.ID(id), Consumer: d.Consumer, Time: d.Time, Count: d.Count})
 			})
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/await"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
@@ -18,12 +19,48 @@ import (
 type keyCopy struct {
 	user, destination string
 	source            *db.DB
-	// store writes the key to a local database, and reports whether it did.
-	store func(tx *db.Tx, split bool) bool
+	kind              db.Kind
+	from, key         []byte // These are its names at the source and the destination.
+	replace           bool
 
-	key, payload []byte
-	expire       int64 // The key expires at this Unix time in milliseconds, or never if it is 0.
-	replace      bool
+	payload []byte // A large key gets a payload only if it goes to another server.
+	expire  int64  // The payload expires at this Unix time in milliseconds, or never if it is 0.
+	share   *budget.Share
+	claim   budget.Claim // The claim covers the payload.
+}
+
+// payloadCopies is how many copies of a payload are in memory while it is stored or sent.
+const payloadCopies = 2
+
+// pack reads the key into the payload, which stays nil if it is gone.
+func (k *keyCopy) pack(tx *db.Tx) {
+	k.payload = pack(tx, k.source.Split(), k.from)
+	k.expire, _ = tx.Expires(db.None, k.from)
+}
+
+// packLarge is pack within the limit of a command. The size is unknown, so it first waits for all of the share.
+func (k *keyCopy) packLarge(ctx context.Context) error {
+	if err := k.claim.Wait(ctx, k.share.Limit()); err != nil {
+		return err
+	}
+	defer func() { k.claim.Set(payloadCopies * int64(len(k.payload))) }()
+	return k.source.View(ctx, func(tx *db.Tx) error { return tx.Reading(func() { k.pack(tx) }) })
+}
+
+// store writes the payload to a local database, and reports whether it did.
+func (k *keyCopy) store(tx *db.Tx, split bool) bool {
+	if !k.replace && tx.Exists(db.None, k.key) {
+		return false
+	}
+	kind, put := unpack(split, k.payload, func(int) {}) // It was counted when it was packed.
+	if put == nil {
+		return false
+	}
+	tx.Del(db.None, k.key)
+	if put(tx, k.key); k.expire != 0 {
+		tx.Expire(kind, k.key, k.expire)
+	}
+	return true
 }
 
 // refusedCopy is the error reply of the destination's primary, without its first byte.
@@ -33,12 +70,22 @@ func (r refusedCopy) Error() string { return string(r) }
 
 // storeCopy durably stores a key at the destination's primary. It reports false if the key exists
 // there and must not be replaced.
-func (s *Server) storeCopy(ctx context.Context, k *keyCopy) (stored bool, err error) {
+func (s *Server) storeCopy(k *keyCopy) (stored bool, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
+	defer cancel()
+	k.claim = k.share.Claim()
+	k.claim.Set(payloadCopies * int64(len(k.payload)))
+	defer k.claim.Release()
 	err = await.Primary(ctx, false, func() (outcome await.Outcome, err error) {
 		stored, err = s.storeLocally(ctx, k)
 		var primary *Elsewhere
 		if !errors.As(err, &primary) {
 			return await.Done, err
+		}
+		if k.payload == nil {
+			if err := k.packLarge(ctx); k.payload == nil || err != nil {
+				return await.Done, err
+			}
 		}
 		stored, outcome, err = primary.restore(ctx, k)
 		return outcome, err
@@ -56,6 +103,8 @@ func (s *Server) storeLocally(ctx context.Context, k *keyCopy) (stored bool, err
 		return false, err
 	case !o.Writer:
 		return false, atoll.ErrDenied
+	case k.payload == nil:
+		return k.source.CopyTo(s.running, o.DB, k.kind, k.from, k.key, k.replace, syncLimit)
 	}
 	if err = o.DB.Admit(ctx, int64(len(k.payload))); err == nil {
 		err = o.DB.Update(ctx, func(tx *db.Tx) error { stored = k.store(tx, o.DB.Split()); return nil })

@@ -13,11 +13,9 @@ import (
 // Scripts in Lua run alone on their database, as a transaction does. One that runs into a limit
 // is stopped, and nothing of it stays.
 
-// Limits of scripts.
 const (
-	scriptMemory   = 256 << 20 // that one may use
-	scriptsMemory  = 64 << 20  // of all that are known; then they are forgotten
-	scriptDefaults = 5000      // ms, lua-time-limit
+	scriptDefaults = 5000 // ms, lua-time-limit
+	scriptBytes    = 192  // A known script takes about so much beside its text.
 )
 
 func scriptCommands() []commandRow {
@@ -37,10 +35,13 @@ func scriptCommands() []commandRow {
 type scripts struct {
 	s        *Server
 	bySum    map[string]*script
-	bytes    int
+	bytes    int // of the texts, which are forgotten beyond caches.textLimit
+	compiled int // bytes of the chunks
 	machines map[machineKey]*machine
 	libs     map[*db.DB]*libraries
 	random   map[string]lua.Random // by user, so that a new machine does not repeat the numbers
+
+	machineBytes int // of the idle machines, at the last trim
 }
 
 func newScripts(s *Server) scripts {
@@ -51,7 +52,8 @@ func newScripts(s *Server) scripts {
 
 type script struct {
 	sum, text string
-	chunk     *lua.Chunk
+	code      string     // text without its shebang
+	chunk     *lua.Chunk // nil after trimCompiled
 	readOnly  bool
 	// forwarded says that only forwarded EVALs have brought it. Its clients send it again after
 	// NOSCRIPT, so that their EVALSHA can go to the primary without the text.
@@ -71,9 +73,8 @@ func (r *scripts) load(text []byte) (*script, error) {
 		return s, nil
 	}
 	s := &script{sum: sum, text: string(text)}
-	code := s.text
-	if strings.HasPrefix(code, "#!") {
-		line, rest, _ := strings.Cut(code, "\n")
+	if s.code = s.text; strings.HasPrefix(s.text, "#!") {
+		line, _, _ := strings.Cut(s.text, "\n")
 		engine, options, _ := strings.Cut(line, " ")
 		if engine != "#!lua" {
 			//lint:ignore ST1005 as Redis says it
@@ -91,28 +92,51 @@ func (r *scripts) load(text []byte) (*script, error) {
 			//lint:ignore ST1005 as Redis says it
 			return nil, fmt.Errorf("Unknown lua shebang option: %s", options)
 		}
-		code = "\n" + rest
+		s.code = s.text[len(line):]
 	}
-	var err error
-	if s.chunk, err = lua.Compile(code, "@user_script", scriptMemory); err != nil {
-		return nil, fmt.Errorf("Error compiling script (new function): %w", err)
+	if err := r.compile(s); err != nil {
+		return nil, err
 	}
-	size := len(text) + s.chunk.Size()
-	if r.bytes+size > scriptsMemory {
+	size, limit := len(text)+scriptBytes, r.s.caches.textLimit()
+	if r.bytes+size > limit {
 		r.dropForwarded()
 	}
-	if r.bytes += size; r.bytes > scriptsMemory {
+	if r.bytes += size; r.bytes > limit {
 		clear(r.bySum)
-		r.bytes = size
+		r.bytes, r.compiled = size, s.chunk.Size()
 	}
 	r.bySum[sum] = s
 	return s, nil
 }
 
+// compile gives a script its chunk, unless it has it.
+func (r *scripts) compile(s *script) error {
+	if s.chunk != nil {
+		return nil
+	}
+	chunk, err := lua.Compile(s.code, "@user_script", r.s.caches.scriptLimit())
+	if err != nil {
+		return fmt.Errorf("Error compiling script (new function): %w", err)
+	}
+	r.trimCompiled(chunk.Size())
+	s.chunk, r.compiled = chunk, r.compiled+chunk.Size()
+	return nil
+}
+
+// trimCompiled drops all chunks unless so many more bytes of them fit. Their scripts stay known.
+func (r *scripts) trimCompiled(more int) {
+	if r.compiled+more > r.s.caches.compiledLimit() {
+		for _, s := range r.bySum {
+			s.chunk = nil
+		}
+		r.compiled = 0
+	}
+}
+
 // loadForwarded makes the script of an EVAL known that runs at another server, which reports its
 // errors. It takes only short ones, and only while there is so much room that none displaces another.
 func (r *scripts) loadForwarded(text []byte) {
-	if len(text) > readSize || r.bytes > scriptsMemory/2 || r.bySum[sumOf(text)] != nil {
+	if len(text) > readSize || r.bytes > r.s.caches.textLimit()/2 || r.bySum[sumOf(text)] != nil {
 		return
 	}
 	if s, err := r.load(text); err == nil {
@@ -123,7 +147,9 @@ func (r *scripts) loadForwarded(text []byte) {
 func (r *scripts) dropForwarded() {
 	for sum, s := range r.bySum {
 		if s.forwarded {
-			r.bytes -= len(s.text) + s.chunk.Size()
+			if r.bytes -= len(s.text) + scriptBytes; s.chunk != nil {
+				r.compiled -= s.chunk.Size()
+			}
 			delete(r.bySum, sum)
 		}
 	}
@@ -131,7 +157,7 @@ func (r *scripts) dropForwarded() {
 
 // flush forgets all scripts.
 func (r *scripts) flush() {
-	r.bySum, r.bytes = make(map[string]*script), 0
+	r.bySum, r.bytes, r.compiled, r.machineBytes = make(map[string]*script), 0, 0, 0
 	r.machines, r.libs = make(map[machineKey]*machine), make(map[*db.DB]*libraries)
 }
 
@@ -176,18 +202,23 @@ func (c *conn) eval(tx *db.Tx, a [][]byte) {
 		return
 	}
 	var s *script
+	var err error
 	if len(a[0]) > 6 && is(a[0][:7], "evalsha") {
 		if s = r.bySum[string(bytes.ToLower(a[1]))]; s == nil {
 			c.fail("NOSCRIPT No matching script. Please use EVAL.")
 			return
 		}
 	} else {
-		var err error
-		if s, err = r.load(a[1]); err != nil {
-			c.fail("ERR " + err.Error())
-			return
-		}
+		s, err = r.load(a[1])
 	}
+	if err == nil {
+		err = r.compile(s)
+	}
+	if err != nil {
+		c.fail("ERR " + err.Error())
+		return
+	}
+	chunk := s.chunk
 	run := scriptRun{tx: tx, readOnly: s.readOnly || a[0][len(a[0])-1]|0x20 == 'o'}
 	c.runJob(func() {
 		m := r.machine(c)
@@ -198,7 +229,7 @@ func (c *conn) eval(tx *db.Tx, a [][]byte) {
 			defer l.Set(l.Globals, keysName, lua.Value{})
 			defer l.Set(l.Globals, argvName, lua.Value{})
 			m.run.pausable = true
-			return l.Call(l.Load(s.chunk))
+			return l.Call(l.Load(chunk))
 		})
 	}, nil)
 }

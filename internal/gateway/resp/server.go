@@ -146,6 +146,9 @@ type Server struct {
 	dbs     map[string]*opened // by user and name
 	opening map[string]*opening
 	scripts scripts
+	caches  caches
+
+	stateBytes int // see mayKeep
 
 	handovers handovers
 
@@ -199,7 +202,9 @@ func New(o Options) (*Server, error) {
 	if s.empty, err = db.OpenMemory(db.Options{}); err != nil {
 		return nil, fmt.Errorf("open the empty database: %w", err)
 	}
+	s.joinCaches()
 	if s.l, err = newLoop(s); err != nil {
+		s.caches.part.Leave()
 		return nil, errors.Join(err, s.empty.Close(context.Background()))
 	}
 	for _, name := range []budget.Name{budget.Redis, budget.RedisForwarded} {
@@ -270,6 +275,7 @@ func (s *Server) Close() error {
 	s.endRunning()
 	s.l.post(s.l.beginStop)
 	s.l.wg.Wait()
+	s.caches.part.Leave()
 	s.endServing()
 	s.wg.Wait()
 	return s.empty.Close(context.Background())

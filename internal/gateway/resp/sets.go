@@ -78,14 +78,12 @@ func (c *conn) spop(tx *db.Tx, a [][]byte) {
 			return
 		}
 	}
-	list, _, err := c.pick(tx, db.Set, a[1], n)
+	list, err := tx.SPop(a[1], int(n), c.l.s.rng)
 	if err != nil {
 		c.err(err)
 		return
 	}
-	for _, m := range list {
-		tx.SRem(a[1], m)
-	}
+	c.l.s.rng.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	switch {
 	case len(a) == 3:
 		c.members(list, nil)
@@ -121,46 +119,43 @@ func (c *conn) smove(tx *db.Tx, a [][]byte) {
 }
 
 // combined returns the intersection, union or difference of sets; op is i, u or d.
-// The result has at most limit members if that is not 0.
-func combined(tx *db.Tx, op byte, keys [][]byte, limit int) ([][]byte, error) {
+func combined(tx *db.Tx, op byte, keys [][]byte) ([][]byte, error) {
 	all, smallest, err := operandsOf(tx, keys, false)
 	switch {
 	case err != nil:
 		return nil, err
 	case op == 'i':
-		return intersection(tx, all, smallest, limit), nil
+		var members [][]byte
+		intersect(tx, all, smallest, 0, func(m []byte) { tx.Hold(len(m)); members = append(members, m) })
+		return members, nil
 	case op == 'd':
 		return difference(tx, all), nil
 	}
-	return union(tx, keys)
+	return union(tx, all), nil
 }
 
-func union(tx *db.Tx, keys [][]byte) ([][]byte, error) {
+func union(tx *db.Tx, all []operand) (out [][]byte) {
 	seen := make(map[string]struct{})
-	var out [][]byte
-	for _, key := range keys {
-		list, err := tx.Members(db.Set, key)
-		if err != nil {
-			return nil, err
-		}
-		for _, m := range list {
+	for _, o := range all {
+		o.each(tx, func(m []byte, _ db.Value) bool {
 			if _, dup := seen[string(m)]; !dup {
-				tx.Hold(len(m))
+				tx.Hold(2*len(m) + elementBytes)
 				seen[string(m)] = struct{}{}
 				out = append(out, m)
 			}
-		}
+			return true
+		})
 	}
-	return out, nil
+	return out
 }
 
 func (c *conn) combine(tx *db.Tx, a [][]byte) {
-	list, err := combined(tx, a[0][1]|0x20, a[1:], 0)
+	list, err := combined(tx, a[0][1]|0x20, a[1:])
 	c.members(list, err)
 }
 
 func (c *conn) combineStore(tx *db.Tx, a [][]byte) {
-	list, err := combined(tx, a[0][1]|0x20, a[2:], 0)
+	list, err := combined(tx, a[0][1]|0x20, a[2:])
 	if err != nil {
 		c.err(err)
 		return
@@ -213,12 +208,9 @@ func (c *conn) sintercard(tx *db.Tx, a [][]byte) {
 	if !ok {
 		return
 	}
-	list, err := combined(tx, 'i', keys, limit)
-	if err != nil {
-		c.err(err)
-		return
+	if all, smallest, err := operandsOf(tx, keys, false); c.succeeded(err) {
+		c.int(intersect(tx, all, smallest, limit, func([]byte) {}))
 	}
-	c.int(int64(len(list)))
 }
 
 // cardLimit reads the option LIMIT of SINTERCARD and ZINTERCARD.

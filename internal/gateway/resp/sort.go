@@ -78,6 +78,7 @@ func (c *conn) sort(tx *db.Tx, a [][]byte) {
 			it.text = it.name
 			if o.by != nil {
 				it.text = lookUp(tx, o.by, it.name)
+				tx.Hold(len(it.text))
 				if it.none = it.text == nil; !left.take(it.text) {
 					c.fail(msgResultTooLarge)
 					return
@@ -165,6 +166,7 @@ func lookUp(tx *db.Tx, pattern, name []byte) []byte {
 	}
 	key := append(append(bytes.Clone(pattern[:star]), name...), rest...)
 	var v db.Value
+	tx.ForgetReads()
 	if field != nil {
 		v, _ = tx.HGet(key, field)
 	} else {

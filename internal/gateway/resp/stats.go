@@ -135,6 +135,9 @@ func (c *conn) execute(cmd *command, tx *db.Tx, a [][]byte) {
 	if len(c.l.monitors) > 0 && cmd.name != "exec" {
 		c.show(cmd, a)
 	}
+	if tx != nil {
+		tx.ForgetReads()
+	}
 	readsOne := cmd.readsOneKey()
 	if cmd.flags&looksUp != 0 && !readsOne {
 		c.countLookups(cmd, tx, a)
@@ -207,6 +210,7 @@ func (c *conn) countLookups(cmd *command, tx *db.Tx, a [][]byte) {
 		keys = keys[1:]
 	}
 	for _, key := range keys {
+		tx.ForgetReads()
 		c.countLookup(tx.Exists(db.None, key))
 	}
 }

@@ -412,8 +412,8 @@ func (c *conn) setrange(tx *db.Tx, a [][]byte) {
 }
 
 func (c *conn) lcs(tx *db.Tx, a [][]byte) {
-	v1, err1 := tx.Get(a[1])
-	v2, err2 := tx.Get(a[2])
+	n1, err1 := tx.Strlen(a[1])
+	n2, err2 := tx.Strlen(a[2])
 	if err1 != nil || err2 != nil {
 		c.fail("ERR The specified keys must contain string values")
 		return
@@ -443,12 +443,14 @@ func (c *conn) lcs(tx *db.Tx, a [][]byte) {
 		c.fail("ERR If you want both the length and indexes, please just use IDX.")
 		return
 	}
-	x, y := v1.Text(), v2.Text()
-	if int64(len(x)+1)*int64(len(y)+1) > maxBulk/4 {
+	if cells := (n1 + 1) * (n2 + 1); cells > maxBulk/4 {
 		c.fail("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
 		return
+	} else if 4*cells > int64(tx.MaxBytes()) {
+		c.err(db.ErrMemory)
+		return
 	}
-	common, matches := longest(x, y)
+	common, matches := longest(tx.Part(a[1], 0, n1), tx.Part(a[2], 0, n2))
 	switch {
 	case length:
 		c.int(int64(len(common)))

@@ -69,7 +69,7 @@ func (c *conn) clientTracking(a [][]byte) {
 		c.fail(msgSyntax)
 	case c.multi != nil: // The primary would receive it too late for the reads that follow.
 		c.fail("ERR CLIENT TRACKING ON is not allowed inside a transaction")
-	default:
+	case c.mayKeep(stateSize(a, 0)):
 		c.beginTracking(o)
 	}
 }

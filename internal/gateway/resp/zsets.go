@@ -490,14 +490,7 @@ func popPairs(tx *db.Tx, key []byte, highest bool, n int64) ([]pair, error) {
 		return nil, nil
 	}
 	var list []pair
-	err := tx.ZRanks(key, 0, n-1, highest, func(m []byte, s db.Score) bool {
-		tx.Hold(len(m))
-		list = append(list, pair{m, s})
-		return true
-	})
-	for _, p := range list {
-		tx.ZRem(key, p.member)
-	}
+	err := tx.ZPop(key, highest, n, func(m []byte, s db.Score) { list = append(list, pair{m, s}) })
 	return list, err
 }
 
@@ -793,7 +786,7 @@ func (c *conn) zintercard(tx *db.Tx, a [][]byte) {
 		return
 	}
 	if all, smallest, err := operandsOf(tx, keys, true); c.succeeded(err) {
-		c.int(int64(len(intersection(tx, all, smallest, limit))))
+		c.int(intersect(tx, all, smallest, limit, func([]byte) {}))
 	}
 }
 

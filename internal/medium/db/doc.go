@@ -58,6 +58,8 @@
 //	    whether or not they are removed yet. Their removal is bounded in each unit.
 //	T9  A unit that can be rolled back takes a limited amount of memory, beside its largest
 //	    value. One that needs more fails with ErrMemory and changes nothing (limit.go).
+//	T10 Elements that reach the index before their unit are garbage until its batch stores
+//	    their row, and their id is never used again (spill.go).
 //
 // Locks: Txn.mu, then DB.turn, then DB.groups; neither is held while waiting for a disk, except
 // that a turn reads from Pebble what nobody has read ahead, and may first wait for a long batch

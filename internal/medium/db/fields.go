@@ -303,6 +303,7 @@ func (tx *Tx) drawFields(w *row, n int, rng *rand.Rand) (names [][]byte, values 
 	slices.SortFunc(names, bytes.Compare)
 	for _, name := range names {
 		values = append(values, tx.element(w, name).val)
+		tx.Hold(len(name) + len(values[len(values)-1]))
 	}
 	return names, values
 }
@@ -316,6 +317,7 @@ func (tx *Tx) randomFields(w *row, n int, rng *rand.Rand) (names [][]byte, value
 	pick, i := choose(int(living), n, rng), 0
 	tx.eachField(w, Bound{}, Bound{}, false, func(name []byte, v Value, _ int64) bool {
 		if len(pick) > 0 && i == pick[0] {
+			tx.Hold(len(name) + len(v))
 			names, values, pick = append(names, name), append(values, v), pick[1:]
 		}
 		i++

@@ -25,8 +25,10 @@ type gaps struct {
 
 const (
 	minGapSteps  = 8 // A gap with fewer tombstones is not worth recording.
+	minRowSteps  = 3 // The same holds between two rows, of which a walk passes many.
 	maxGaps      = 4096
 	maxGroupGaps = 64
+	maxRowGaps   = 2048 // Rows cannot move to a new id (wear.go), so all gaps between a few of them are kept.
 	maxGapKey    = 256
 )
 
@@ -85,6 +87,34 @@ func (all *gaps) note(p *pebble.Iterator, lo, hi []byte, back bool) {
 	}
 }
 
+// skippingGaps returns a function like next, which also records and skips the gaps between the rows of a forward walk up
+// to hi.
+func (it *iter) skippingGaps(hi []byte) (next func() bool) {
+	tx := it.tx
+	if it.back || tx.gaps.of == nil {
+		return it.next
+	}
+	var from []byte
+	return func() bool {
+		if !it.used || it.batches != tx.batches {
+			return it.next()
+		}
+		p, steps := it.p, stepsOf(it.p)
+		from = append(append(from[:0], p.Key()...), 0)
+		list := tx.gaps.of[string(from[:1])]
+		if i, j := touching(list, from, from); i < j && !bytes.Equal(list[i].to, from) {
+			it.on = p.SeekGE(list[i].to)
+			tx.work++
+		} else {
+			it.on = p.Next()
+		}
+		if it.used = false; stepsOf(p)-steps >= minRowSteps {
+			tx.gaps.note(p, from, hi, false)
+		}
+		return it.next()
+	}
+}
+
 // successor returns the first key after another, in new memory.
 func successor(key []byte) []byte { return append(slices.Clip(key), 0) }
 
@@ -105,8 +135,8 @@ func (all *gaps) add(group []byte, g gap) {
 func (all *gaps) replace(group []byte, i, j int, with ...gap) {
 	old := all.of[string(group)]
 	list := slices.Replace(old, i, j, with...)
-	if len(list) > maxGroupGaps {
-		list = slices.Delete(list, maxGroupGaps/2, maxGroupGaps/2+1)
+	if len(list) > maxGroupGaps && (group[0] != prefixRow || len(list) > maxRowGaps) {
+		list = slices.Delete(list, maxGroupGaps/2, len(list)-maxGroupGaps/2)
 	}
 	if all.count += len(list) - len(old); all.count > maxGaps {
 		all.clear()

@@ -1,6 +1,7 @@
 package db
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 
@@ -87,7 +88,15 @@ func (g *Group) litter() { g.s.tx.litter(g.id, Stream, g.Pending+1) }
 func (s *Entries) GroupCount() int64 { return s.r.row.groups() }
 
 // Groups returns all groups in the order of their names.
-func (s *Entries) Groups() (list []*Group) {
+func (s *Entries) Groups() []*Group {
+	for range s.r.row.stream.groups {
+		s.tx.Hold(recCost)
+	}
+	return s.groups()
+}
+
+// groups is Groups for work that must not be aborted.
+func (s *Entries) groups() (list []*Group) {
 	if s.r.row.stream.groups > 0 {
 		s.tx.eachNamed(s.r.row.id, func(name, val []byte) { list = append(list, s.group(name, val)) })
 	}
@@ -136,8 +145,17 @@ func (g *Group) Keep(m *Consumer) {
 
 // Consumers returns all consumers in the order of their names.
 func (g *Group) Consumers() (list []*Consumer) {
-	g.s.tx.eachNamed(g.id, func(name, val []byte) { list = append(list, g.consumer(name, val)) })
+	g.s.tx.eachNamed(g.id, func(name, val []byte) {
+		g.s.tx.Hold(len(name))
+		list = append(list, g.consumer(name, val))
+	})
 	return list
+}
+
+// ConsumerCount returns how many consumers there are.
+func (g *Group) ConsumerCount() (n int64) {
+	g.s.tx.eachNamed(g.id, func(_, _ []byte) { n++ })
+	return n
 }
 
 // DropConsumer removes a consumer with what it has not acknowledged.
@@ -160,7 +178,7 @@ func (g *Group) DropConsumer(m *Consumer) {
 
 // Delivery returns what is known of an entry that was delivered and not acknowledged.
 func (g *Group) Delivery(id StreamID) (d Delivery, ok bool) {
-	val := g.rec(ofEntry, id.append(nil)).val
+	val := bytes.Clone(g.s.tx.peekElement(&row{id: g.id}, id.append([]byte{ofEntry})))
 	if val == nil {
 		return d, false
 	}

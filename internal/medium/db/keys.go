@@ -199,9 +199,10 @@ func (tx *Tx) Names(kind Kind, low, high Bound, back bool, fn func(name []byte, 
 	if tx.db.split {
 		space = byte(max(kind, String))
 	}
-	it := tx.walkNames([]byte{prefixRow, space}, low, high, back)
+	lo, hi := nameRange([]byte{prefixRow, space}, low, high)
+	it := tx.walk(lo, hi, back)
 	defer it.close()
-	for it.next() {
+	for next := it.skippingGaps(hi); next(); {
 		k := kindOf(it.val)
 		if !tx.db.split && kind != None && k != kind {
 			continue

@@ -60,6 +60,9 @@ func (tx *Tx) hashAndOthers(name []byte) (hash *row, others uint64) {
 func (tx *Tx) fieldSums(w *row, seed maphash.Seed) map[int64]uint64 {
 	sums := make(map[int64]uint64)
 	tx.eachField(w, Bound{}, Bound{}, false, func(name []byte, v Value, at int64) bool {
+		if _, known := sums[at]; !known {
+			tx.Hold(0)
+		}
 		sums[at] += maphash.Comparable(seed, [2]uint64{maphash.Bytes(seed, name), maphash.Bytes(seed, v)})
 		return true
 	})

@@ -55,6 +55,39 @@ func (tx *Tx) Pop(key []byte, left bool) (Value, error) {
 	return v, nil
 }
 
+// PopMany removes n elements at an end of a list that has so many, and calls fn for each. fn must not change anything.
+func (tx *Tx) PopMany(key []byte, left bool, n int64, fn func(Value)) {
+	if n <= tx.db.pointDeletes {
+		for range n {
+			v, _ := tx.Pop(key, left)
+			fn(v)
+		}
+		return
+	}
+	r, _ := tx.get(List, key)
+	w := r.row
+	start, event := w.count-n, "rpop"
+	if left {
+		start, event = 0, "lpop"
+	}
+	tx.each(w, start, start+n-1, !left, func(_ int64, v Value) bool { fn(v); return true })
+	tx.delPlaces(w, w.head+start, w.head+start+n)
+	if w.count -= n; left {
+		w.head += n
+	}
+	tx.changed(r, 'l', event)
+}
+
+// refillList gives a list count elements in bounded memory. For each old one, edit adds what takes its place.
+func (tx *Tx) refillList(r *rec, count int64, event string, edit func(i int64, v Value, add func(Value))) {
+	var i int64
+	tx.refill(r, count, func(next *row, p pair) {
+		edit(i, p.val, func(v Value) { tx.put(tx.blindAt(next, next.count), v); next.count++ })
+		i++
+	}, allOf(prefixElement, r.row.id))
+	tx.changed(r, 'l', event)
+}
+
 // Index returns an element; negative indexes count from the end. Nil if there is
 // none.
 func (tx *Tx) Index(key []byte, i int64) (Value, error) {
@@ -222,6 +255,14 @@ func (tx *Tx) Remove(key []byte, n int64, text []byte) (int64, error) {
 	first, last := at[0], at[len(at)-1]
 	// What is between the first gap and the nearer end moves up to close it.
 	removed := int64(len(at))
+	if tx.needsRefill(w, min(last+1, w.count-first)-removed, w.count-removed) {
+		tx.refillList(r, w.count-removed, "lrem", func(i int64, v Value, add func(Value)) {
+			if _, gone := slices.BinarySearch(at, i); !gone {
+				add(v)
+			}
+		})
+		return removed, nil
+	}
 	var kept []Value
 	keep := func(i int64, v Value) bool {
 		if _, gone := slices.BinarySearch(at, i); !gone {
@@ -294,6 +335,15 @@ func (tx *Tx) Insert(key []byte, before bool, pivot []byte, v Value) (int64, err
 	w, i := r.row, at[0] // the elements before i move left, or those from i on right
 	if !before {
 		i++
+	}
+	if tx.needsRefill(w, min(i, w.count-i), w.count) { // So the place is not at an end.
+		tx.refillList(r, w.count+1, "linsert", func(j int64, old Value, add func(Value)) {
+			if j == i {
+				add(v)
+			}
+			add(old)
+		})
+		return w.count, nil
 	}
 	var moved []Value
 	keep := func(_ int64, v Value) bool { tx.Hold(len(v)); moved = append(moved, v); return true }

@@ -95,3 +95,19 @@ func (tx *Tx) countRange(prefix, lo, hi []byte, total int64) (n int64) {
 	}
 	return n
 }
+
+// keyAt returns a storage key that has exactly n of the total records under a prefix before it. It walks from the nearer end.
+func (tx *Tx) keyAt(prefix []byte, n, total int64) []byte {
+	steps, back := n+1, n > total/2
+	if back {
+		steps = total - n
+	}
+	it := tx.walk(prefix, after(prefix), back)
+	defer it.close()
+	for ; steps > 0 && it.next(); steps-- {
+		if steps == 1 {
+			return bytes.Clone(it.key)
+		}
+	}
+	return after(prefix)
+}

@@ -181,9 +181,8 @@ func TestUnitsAreLimited(t *testing.T) {
 	tx.Leave()
 	for name, change := range map[string]func(*Tx){
 		"additions": func(tx *Tx) { appendElements(tx, 3000, 4000) },
-		"half":      func(tx *Tx) { _, _ = tx.ZRemRanks([]byte(zsetKey), 0, 900) },
-		"move":      func(tx *Tx) { _, _ = tx.ZRemScores([]byte(zsetKey), 0, 1200) },
-		"insertion": func(tx *Tx) { _, _ = tx.Insert([]byte(listKey), true, elementName(900), Raw(nil)) },
+		"removal":   func(tx *Tx) { _, _ = tx.ZRemRanks([]byte(zsetKey), 0, 400) },
+		"insertion": func(tx *Tx) { _, _ = tx.Insert([]byte(listKey), true, elementName(400), Raw(nil)) },
 		"gathering": func(tx *Tx) { _, _ = tx.Pop([]byte(listKey), true); _, _ = tx.Members(ZSet, []byte(zsetKey)) },
 	} {
 		run := func(tx *Tx) error { change(tx); return nil }
@@ -205,11 +204,7 @@ func TestUnitsAreLimited(t *testing.T) {
 		if err := txn.Run(run); !errors.Is(err, atoll.ErrTooLarge) {
 			t.Errorf("%s in a transaction: %v", name, err)
 		}
-		want := atoll.ErrTooLarge
-		if name == "move" { // It is refused while it gathers, before its first change.
-			want = nil
-		}
-		if err := txn.Commit(t.Context()); !errors.Is(err, want) {
+		if err := txn.Commit(t.Context()); !errors.Is(err, atoll.ErrTooLarge) {
 			t.Errorf("commit after %s: %v", name, err)
 		}
 		tx = d.Enter()

@@ -25,6 +25,31 @@ func (tx *Tx) SRem(key, member []byte) (bool, error) {
 	return tx.remove(Set, key, member, 's', "srem")
 }
 
+// SPop removes the members that Random returns, and returns them.
+func (tx *Tx) SPop(key []byte, n int, rng *rand.Rand) ([][]byte, error) {
+	names, _, err := tx.Random(Set, key, n, rng)
+	if len(names) == 0 {
+		return nil, err
+	}
+	r, _ := tx.get(Set, key)
+	if r.row.packed != nil || !tx.movesRest(r.row, int64(len(names))) {
+		for _, name := range names {
+			tx.SRem(key, name)
+		}
+		return names, nil
+	}
+	gone := names
+	tx.refill(r, r.row.count-int64(len(gone)), func(next *row, p pair) {
+		if name := p.key[collectionPrefix:]; len(gone) > 0 && name == string(gone[0]) {
+			gone = gone[1:]
+		} else {
+			tx.put(tx.blindElement(next, name), nil)
+		}
+	}, allOf(prefixElement, r.row.id))
+	tx.changed(r, 's', "srem")
+	return names, nil
+}
+
 // SHas reports whether a set has a member.
 func (tx *Tx) SHas(key, member []byte) (bool, error) {
 	r, err := tx.getFor(Set, key, member)

@@ -1,6 +1,7 @@
 package db
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"fmt"
@@ -149,7 +150,7 @@ func (tx *Tx) fieldsOf(val []byte) (fields [][]byte) {
 }
 
 // Get returns the names and values of an entry, nil if there is none.
-func (s *Entries) Get(id StreamID) [][]byte { return s.tx.fieldsOf(s.tx.load(s.key(id)).val) }
+func (s *Entries) Get(id StreamID) [][]byte { return s.tx.fieldsOf(bytes.Clone(s.tx.peek(s.key(id)))) }
 
 // Each calls fn for the entries from one id to another, both included, or backwards,
 // until it returns false. fn must not change anything, nor keep the fields.
@@ -229,7 +230,7 @@ func (s *Entries) Trim(t Trim) int64 {
 		return 0
 	}
 	if n > s.tx.db.pointDeletes {
-		s.tx.deleteRange(s.First().append(s.prefix()), s.keyAt(n), n)
+		s.tx.deleteRange(s.First().append(s.prefix()), s.tx.keyAt(s.prefix(), n, w.count), n)
 	} else {
 		gone := make([]StreamID, 0, n)
 		s.tx.eachID(w.id, StreamID{}, MaxStreamID(), false, func(id StreamID, _ []byte) bool {
@@ -247,19 +248,3 @@ func (s *Entries) Trim(t Trim) int64 {
 
 // prefix returns the beginning of the entries' storage keys, in new memory.
 func (s *Entries) prefix() []byte { return append(collection(nil, prefixElement, s.r.row.id), ofEntry) }
-
-// keyAt returns a storage key with exactly n entries before it. It walks from the nearer end.
-func (s *Entries) keyAt(n int64) []byte {
-	if n == s.Len() {
-		return after(s.prefix())
-	}
-	id, steps, back := StreamID{}, n+1, n > s.Len()/2
-	if back {
-		steps = s.Len() - n
-	}
-	s.tx.eachID(s.r.row.id, StreamID{}, MaxStreamID(), back, func(at StreamID, _ []byte) bool {
-		id, steps = at, steps-1
-		return steps > 0
-	})
-	return id.append(s.prefix())
-}

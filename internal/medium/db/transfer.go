@@ -93,9 +93,14 @@ func (tx *Tx) Draft() *Draft {
 	if tx.db.older {
 		return nil
 	}
-	d := &Draft{db: tx.db, row: row{kind: String, id: tx.newID(nil)}}
-	tx.db.drafts[d.row.id] = d
-	tx.litter(d.row.id, String, math.MaxInt32)
+	return tx.draftOf(tx.newID(nil), String)
+}
+
+// draftOf makes the records under an id garbage that the sweeper spares.
+func (tx *Tx) draftOf(id uint64, kind Kind) *Draft {
+	d := &Draft{db: tx.db, row: row{kind: kind, id: id}}
+	tx.db.drafts[id] = d
+	tx.litter(id, kind, math.MaxInt32)
 	return d
 }
 

@@ -70,6 +70,8 @@ type Tx struct {
 	removedFields int    // overdue ones, in this unit
 	nextOverdue   []byte // the timeKey at which their removal last stopped
 
+	forgotAt int // This was size at the last ForgetReads.
+
 	key     []byte // scratch: a storage key
 	scratch []byte
 	read    []byte // the last record read
@@ -414,7 +416,7 @@ func (tx *Tx) drop(r *rec) {
 	}
 	tx.dropPieces(w)
 	if w.kind == Stream {
-		for _, g := range (&Entries{tx, r}).Groups() {
+		for _, g := range (&Entries{tx, r}).groups() {
 			g.litter()
 		}
 	}
