@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,7 +75,7 @@ func (s *Server) storeCopy(k *keyCopy) (stored bool, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
 	defer cancel()
 	k.claim = k.share.Claim()
-	k.claim.Set(payloadCopies * int64(len(k.payload)))
+	k.claim.Set(payloadCopies * int64(cmp.Or(len(k.payload), partBytes))) // A large key goes in parts.
 	defer k.claim.Release()
 	err = await.Primary(ctx, false, func() (outcome await.Outcome, err error) {
 		stored, err = s.storeLocally(ctx, k)

@@ -88,28 +88,41 @@ func (all *gaps) note(p *pebble.Iterator, lo, hi []byte, back bool) {
 }
 
 // skippingGaps returns a function like next, which also records and skips the gaps between the rows of a forward walk up
-// to hi.
+// to hi. The row after a gap comes from the shelf if it can, since a seek visits every level of the index.
 func (it *iter) skippingGaps(hi []byte) (next func() bool) {
 	tx := it.tx
 	if it.back || tx.gaps.of == nil {
 		return it.next
 	}
 	var from []byte
+	behind := false // The index's iterator is not at the last row.
 	return func() bool {
-		if !it.used || it.batches != tx.batches {
+		if !it.used {
 			return it.next()
 		}
-		p, steps := it.p, stepsOf(it.p)
-		from = append(append(from[:0], p.Key()...), 0)
+		from = append(append(from[:0], it.key...), 0)
+		to, current := from, it.batches == tx.batches
 		list := tx.gaps.of[string(from[:1])]
-		if i, j := touching(list, from, from); i < j && !bytes.Equal(list[i].to, from) {
-			it.on = p.SeekGE(list[i].to)
-			tx.work++
-		} else {
-			it.on = p.Next()
+		if i, j := touching(list, from, from); i < j && current {
+			to = list[i].to
 		}
-		if it.used = false; stepsOf(p)-steps >= minRowSteps {
-			tx.gaps.note(p, from, hi, false)
+		if behind = behind || !bytes.Equal(to, from); behind {
+			tx.work++
+		}
+		if behind && current && len(it.over) == 0 && bytes.Compare(to, hi) < 0 {
+			if val, _ := tx.shelf.get(to); val != nil {
+				it.key, it.val = bytes.Clone(to), val
+				return true
+			}
+		}
+		steps := stepsOf(it.p)
+		if behind {
+			it.on = it.p.SeekGE(to)
+		} else {
+			it.on = it.p.Next()
+		}
+		if it.used, behind = false, false; current && stepsOf(it.p)-steps >= minRowSteps {
+			tx.gaps.note(it.p, from, hi, false)
 		}
 		return it.next()
 	}

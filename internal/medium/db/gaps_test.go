@@ -109,3 +109,44 @@ func TestQueueSkipsItsTombstones(t *testing.T) {
 		}
 	}
 }
+
+// Keys come and go anywhere, in units of which some are rolled back. Every range of names is that of a model.
+func TestNamesBesideGaps(t *testing.T) {
+	rng, tx, model := rand.New(rand.NewPCG(tiertest.Seed(t), 0)), openForGaps(t), map[string]bool{}
+	name := func() []byte { return append(fmt.Append(nil, rng.IntN(60)), make([]byte, rng.IntN(3))...) } // Some are adjacent.
+	compare := func() {
+		var got []string
+		low, high := name(), name()
+		tx.Names(None, Bound{Name: low}, Bound{Name: high}, false, func(name []byte, _ Kind) bool { got = append(got, string(name)); return true })
+		want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(s string) bool { return s < string(low) || s > string(high) })
+		if !slices.Equal(got, want) {
+			t.Fatalf("%q, want %q", got, want)
+		}
+	}
+	mostGaps := 0
+	for range 1000 {
+		before := maps.Clone(model)
+		err := tx.Whole(func() error {
+			for range 3 {
+				if key := name(); rng.IntN(2) == 0 {
+					tx.Set(key, Raw(nil), false)
+					model[string(key)] = true
+				} else {
+					tx.Del(None, key)
+					delete(model, string(key))
+				}
+				compare()
+			}
+			return []error{nil, nil, errors.ErrUnsupported}[rng.IntN(3)]
+		})
+		if err != nil {
+			model = before
+		}
+		tx.Unit()
+		compare()
+		mostGaps = max(mostGaps, tx.gaps.count)
+	}
+	if mostGaps < 20 {
+		t.Errorf("there were only %d gaps", mostGaps)
+	}
+}
