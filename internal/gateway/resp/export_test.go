@@ -1,14 +1,10 @@
 package resp
 
 import (
-	"runtime"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/budget"
-	"github.com/atollstore/atoll/internal/formats/rdb"
-	"github.com/atollstore/atoll/internal/medium/db"
 )
 
 // Idle does what the server would if nothing happened for long.
@@ -146,46 +142,3 @@ func Sealed(body string) string { return string(sealed([]byte(body))) }
 
 // StopPatiently lets Close wait for the commands under way however slow the machine is.
 func (s *Server) StopPatiently() { s.l.post(func() { s.l.stopPatience = time.Hour }) }
-
-// Cost is the memory that commands have taken while they ran.
-type Cost struct {
-	Allocated atomic.Int64 // This includes what other goroutines have allocated meanwhile.
-	Records   atomic.Int64 // The database's records in memory have grown by so many bytes.
-}
-
-// MeasureCommands adds the cost of each command that uses a database to a sum.
-func (s *Server) MeasureCommands(sum *Cost) {
-	done := make(chan struct{})
-	s.l.post(func() {
-		defer close(done)
-		for _, cmd := range s.commands {
-			run := cmd.run
-			cmd.run = func(c *conn, tx *db.Tx, a [][]byte) {
-				if tx == nil || c.fd < 0 {
-					run(c, tx, a)
-					return
-				}
-				var before, after runtime.MemStats
-				records := tx.Memory()
-				runtime.ReadMemStats(&before)
-				run(c, tx, a)
-				runtime.ReadMemStats(&after)
-				sum.Allocated.Add(int64(after.TotalAlloc - before.TotalAlloc))
-				if !c.away {
-					sum.Records.Add(int64(tx.Memory() - records))
-				}
-			}
-		}
-	})
-	<-done
-}
-
-// ListPayload returns Redis's payload of a list with n elements.
-func ListPayload(n int) string {
-	return string(rdb.AppendPayload(nil, rdb.List, func(w *rdb.Writer) {
-		w.Count(int64(n))
-		for range n {
-			w.String([]byte("element"))
-		}
-	}))
-}

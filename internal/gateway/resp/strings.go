@@ -443,14 +443,17 @@ func (c *conn) lcs(tx *db.Tx, a [][]byte) {
 		c.fail("ERR If you want both the length and indexes, please just use IDX.")
 		return
 	}
-	if cells := (n1 + 1) * (n2 + 1); cells > maxBulk/4 {
-		c.fail("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
-		return
-	} else if 4*cells > int64(tx.MaxBytes()) {
+	var x, y []byte
+	if cells := (n1 + 1) * (n2 + 1); 4*cells <= min(maxBulk, int64(tx.MaxBytes())) {
+		x, y = tx.Part(a[1], 0, n1), tx.Part(a[2], 0, n2)
+	} else if 4*cells <= maxBulk {
 		c.err(db.ErrMemory)
 		return
+	} else {
+		c.fail("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
+		return
 	}
-	common, matches := longest(tx.Part(a[1], 0, n1), tx.Part(a[2], 0, n2))
+	common, matches := longest(x, y)
 	switch {
 	case length:
 		c.int(int64(len(common)))
