@@ -130,7 +130,9 @@ func (s *Server) IdleAround(fn func()) {
 }
 
 // FillScriptCache acts as if there were no room for another script.
-func (s *Server) FillScriptCache() { s.eachConn(func(*conn) { s.scripts.bytes = scriptsMemory }) }
+func (s *Server) FillScriptCache() {
+	s.eachConn(func(*conn) { s.scripts.bytes = s.caches.textLimit() })
+}
 
 // ForgetScripts acts as if the cache of scripts had overflowed.
 func (s *Server) ForgetScripts() { s.eachConn(func(*conn) { s.scripts.flush() }) }

@@ -22,8 +22,9 @@ const attemptBytes = 1 << 20
 func limitFlags(name string) (f flags) {
 	const (
 		many = " lpop rpop lmpop blmpop lrem spop zpopmin zpopmax zmpop bzmpop zremrangebyrank zremrangebyscore" +
-			" zremrangebylex hgetdel hgetex xreadgroup xclaim xautoclaim xgroup restore "
-		one   = " lpop rpop blpop brpop lmove blmove rpoplpush brpoplpush spop zpopmin zpopmax bzpopmin bzpopmax getdel getex getset "
+			" zremrangebylex hgetdel hgetex xreadgroup xclaim xautoclaim xgroup restore bitfield "
+		one = " lpop rpop blpop brpop lmove blmove rpoplpush brpoplpush spop zpopmin zpopmax bzpopmin bzpopmax getdel getex getset" +
+			" setbit setrange pfadd ltrim xtrim "
 		walks = " keys mget hgetall hkeys hvals hmget smembers lrange zrange zrevrange zrangebyscore zrevrangebyscore zrangebylex" +
 			" zrevrangebylex xrange xrevrange xread xpending xinfo "
 	)

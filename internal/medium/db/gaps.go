@@ -25,8 +25,10 @@ type gaps struct {
 
 const (
 	minGapSteps  = 8 // A gap with fewer tombstones is not worth recording.
+	minRowSteps  = 3 // The same holds between two rows, of which a walk passes many.
 	maxGaps      = 4096
 	maxGroupGaps = 64
+	maxRowGaps   = 2048 // Rows cannot move to a new id (wear.go), so all gaps between a few of them are kept.
 	maxGapKey    = 256
 )
 
@@ -85,6 +87,47 @@ func (all *gaps) note(p *pebble.Iterator, lo, hi []byte, back bool) {
 	}
 }
 
+// skippingGaps returns a function like next, which also records and skips the gaps between the rows of a forward walk up
+// to hi. The row after a gap comes from the shelf if it can, since a seek visits every level of the index.
+func (it *iter) skippingGaps(hi []byte) (next func() bool) {
+	tx := it.tx
+	if it.back || tx.gaps.of == nil {
+		return it.next
+	}
+	var from []byte
+	behind := false // The index's iterator is not at the last row.
+	return func() bool {
+		if !it.used {
+			return it.next()
+		}
+		from = append(append(from[:0], it.key...), 0)
+		to, current := from, it.batches == tx.batches
+		list := tx.gaps.of[string(from[:1])]
+		if i, j := touching(list, from, from); i < j && current {
+			to = list[i].to
+		}
+		if behind = behind || !bytes.Equal(to, from); behind {
+			tx.work++
+		}
+		if behind && current && len(it.over) == 0 && bytes.Compare(to, hi) < 0 {
+			if val, _ := tx.shelf.get(to); val != nil {
+				it.key, it.val = bytes.Clone(to), val
+				return true
+			}
+		}
+		steps := stepsOf(it.p)
+		if behind {
+			it.on = it.p.SeekGE(to)
+		} else {
+			it.on = it.p.Next()
+		}
+		if it.used, behind = false, false; current && stepsOf(it.p)-steps >= minRowSteps {
+			tx.gaps.note(it.p, from, hi, false)
+		}
+		return it.next()
+	}
+}
+
 // successor returns the first key after another, in new memory.
 func successor(key []byte) []byte { return append(slices.Clip(key), 0) }
 
@@ -105,8 +148,8 @@ func (all *gaps) add(group []byte, g gap) {
 func (all *gaps) replace(group []byte, i, j int, with ...gap) {
 	old := all.of[string(group)]
 	list := slices.Replace(old, i, j, with...)
-	if len(list) > maxGroupGaps {
-		list = slices.Delete(list, maxGroupGaps/2, maxGroupGaps/2+1)
+	if len(list) > maxGroupGaps && (group[0] != prefixRow || len(list) > maxRowGaps) {
+		list = slices.Delete(list, maxGroupGaps/2, len(list)-maxGroupGaps/2)
 	}
 	if all.count += len(list) - len(old); all.count > maxGaps {
 		all.clear()
