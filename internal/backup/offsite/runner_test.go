@@ -2,8 +2,10 @@ package offsite
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -12,7 +14,7 @@ import (
 
 func TestDueJobs(t *testing.T) {
 	me, other, dead := atoll.UUID{1}, atoll.UUID{2}, atoll.UUID{3}
-	st := &catalog.State{Processes: map[atoll.UUID]catalog.Process{me: {}, other: {}}, RemoteJobs: map[string]catalog.RemoteJob{}}
+	st := &catalog.State{Processes: map[atoll.UUID]catalog.Process{me: {}, other: {}}, RemoteJobs: map[string]*catalog.RemoteJob{}}
 	for i, j := range []catalog.RemoteJob{
 		{ID: "ended", Kind: catalog.JobCopy, Medium: 1, Ended: monday},
 		{ID: "mine", Kind: catalog.JobCopy, Medium: 1, Process: me},
@@ -33,7 +35,7 @@ func TestDueJobs(t *testing.T) {
 		{ID: "clock-was-ahead", Kind: catalog.JobVerify, NotBefore: monday.Add(time.Hour)},
 	} {
 		j.Created = monday.Add(time.Duration(i))
-		st.RemoteJobs[j.ID] = j
+		st.RemoteJobs[j.ID] = &j
 	}
 	var ids []string
 	for _, j := range dueJobs(st, me, monday) {
@@ -65,5 +67,44 @@ func TestRetryable(t *testing.T) {
 		if got := retryable(c.job, c.err); got != c.want {
 			t.Errorf("case %d (%v): %v", i, c.err, got)
 		}
+	}
+}
+
+// Ending one job and starting the next neither copies nor sorts the records of the others.
+func TestJobCostIsIndependentOfOthers(t *testing.T) {
+	cost := func(jobs int) (bytes int64) {
+		synctest.Test(t, func(t *testing.T) {
+			v, ctx := newVault(t), t.Context()
+			session, err := v.cat.OpenSession(ctx, catalog.Process{})
+			v.ok(nil, err)
+			defer session.Close(ctx)
+			v.opts.Session, v.slots = func() *catalog.Session { return session }, 1
+			for i := range jobs {
+				v.ok(v.cat.AddRemoteJob(ctx, catalog.RemoteJob{Kind: catalog.JobCopy, Remote: "vault", Medium: atoll.MediumID(i + 1)}))
+			}
+			started := map[string]bool{}
+			look := func() {
+				for _, j := range v.startable(v.cat.State()) {
+					started[j.ID] = true
+					v.ok(v.update(ctx, j, func(j *catalog.RemoteJob) { j.Ended = time.Now() }))
+				}
+			}
+			look()
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			for range 20 {
+				look()
+			}
+			runtime.ReadMemStats(&after)
+			bytes = int64(after.TotalAlloc-before.TotalAlloc) / 20
+			if len(started) != 21 {
+				t.Errorf("%d of %d jobs have started in 21 looks", len(started), jobs)
+			}
+		})
+		return bytes
+	}
+	const n, entryBytes = fewJobs + 6, 128 // Each change copies the map of pointers.
+	if few, many := cost(n), cost(10*n); many > few+9*n*entryBytes {
+		t.Errorf("a job allocates %d bytes among few, and %d among ten times as many", few, many)
 	}
 }
