@@ -74,9 +74,19 @@ func (tx *Tx) Copy(from, to []byte, replace bool) bool {
 
 // CopyTo is Tx.Copy to another database, and returns when that is durable. Turns of both go on meanwhile. It also
 // reports false if the key is gone by now, or is a sorted set with another type of scores. Each step may
-// take as long as patience.
-func (db *DB) CopyTo(ctx context.Context, target *DB, kind Kind, from, to []byte, replace bool, patience time.Duration) (copied bool, err error) {
-	err = db.Snapshot(ctx, func(ctx context.Context, s *Snapshot) error {
+// take as long as patience. With a Move, the copy gets no row if the key has changed.
+func (db *DB) CopyTo(ctx context.Context, target *DB, kind Kind, from, to []byte, replace bool, move *Move, patience time.Duration) (copied bool, err error) {
+	var snapshot *Snapshot
+	_, err = db.inTurn(func(tx *Tx) (err error) {
+		if err = move.Check(tx); err == nil {
+			snapshot, err = tx.Snapshot()
+		}
+		return err
+	})
+	if snapshot == nil {
+		return false, err
+	}
+	err = snapshot.Use(ctx, func(ctx context.Context, s *Snapshot) error {
 		source := &s.view
 		val := source.fetch(append([]byte{prefixRow, source.space(kind)}, from...))
 		if val == nil {
@@ -89,14 +99,14 @@ func (db *DB) CopyTo(ctx context.Context, target *DB, kind Kind, from, to []byte
 		if w.id == 0 || w.packed != nil {
 			return fmt.Errorf("key %.200q was replaced before it was copied: %w", from, atoll.ErrBusy)
 		}
-		copied, err = newKeyCopy(source, w).send(ctx, target, to, replace, patience)
+		copied, err = newKeyCopy(source, w).send(ctx, target, to, replace, move, patience)
 		return err
 	})
 	return copied, err
 }
 
 // send stores the copy in another database.
-func (k *keyCopy) send(ctx context.Context, target *DB, to []byte, replace bool, patience time.Duration) (copied bool, err error) {
+func (k *keyCopy) send(ctx context.Context, target *DB, to []byte, replace bool, move *Move, patience time.Duration) (copied bool, err error) {
 	var drafts []*Draft
 	defer func() {
 		for _, d := range drafts {
@@ -139,6 +149,9 @@ func (k *keyCopy) send(ctx context.Context, target *DB, to []byte, replace bool,
 		}
 		return step(bytes, func(tx *Tx) { k.put(tx, chunk) })
 	})
+	if err == nil && move != nil {
+		_, err = move.source.inTurn(move.Check)
+	}
 	if err != nil {
 		return false, err
 	}
@@ -148,6 +161,7 @@ func (k *keyCopy) send(ctx context.Context, target *DB, to []byte, replace bool,
 				tx.del(tx.blind(collection(nil, prefixGarbage, d.row.id)))
 			}
 			k.finish(tx, to)
+			move.Stored(tx)
 		}
 	})
 	return copied && err == nil, err

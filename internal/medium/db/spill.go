@@ -138,13 +138,13 @@ func allOf(prefix byte, id uint64) keyRange {
 }
 
 // needsRefill reports whether changing so many elements in place would take too much memory, and copying those that
-// stay is worth it. The first element stands for the size of all.
+// stay is worth it and admitted. The first element stands for the size of all.
 func (tx *Tx) needsRefill(w *row, changed, staying int64) bool {
-	if changed <= tx.db.pointDeletes || staying > maxRefillRatio*changed || tx.txn != nil {
+	if changed <= tx.db.pointDeletes || staying > maxRefillRatio*changed || tx.txn != nil || tx.cleared {
 		return false
 	}
-	each := tx.firstBytes(collection(nil, prefixElement, w.id)) + recCost + elementCost
-	return changed*each*(w.records()/w.count) > int64(tx.db.maxUnitBytes/2)
+	size, records := tx.firstBytes(collection(nil, prefixElement, w.id)), w.records()/w.count
+	return changed*records*(size+recCost+elementCost) > int64(tx.db.maxUnitBytes/2) && tx.Admit(staying*records*size)
 }
 
 // refill moves a list, set or sorted set to a new id, where it has count elements, in bounded memory. keep is called for

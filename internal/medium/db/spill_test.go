@@ -152,7 +152,7 @@ func TestLargeKeysAreCopied(t *testing.T) {
 				}
 				return nil
 			})
-			if copied, err := d.CopyTo(t.Context(), other, kind, from, to, replace, time.Hour); err != nil || copied != replace {
+			if copied, err := d.CopyTo(t.Context(), other, kind, from, to, replace, nil, time.Hour); err != nil || copied != replace {
 				t.Errorf("%s with replace %v: %v, %v", name, replace, copied, err)
 			}
 		}
@@ -186,9 +186,45 @@ func TestInterruptedCopy(t *testing.T) {
 			return 1000
 		}
 		tx.Leave()
-		copied, err := d.CopyTo(t.Context(), other, ZSet, []byte(zsetKey), []byte("copy"), true, time.Hour)
+		copied, err := d.CopyTo(t.Context(), other, ZSet, []byte(zsetKey), []byte("copy"), true, nil, time.Hour)
 		if left := elementsAfterSweep(t, other); copied || err == nil || left > 0 {
 			t.Errorf("%s: %v, %v, and %d records are left", name, copied, err, left)
+		}
+	}
+}
+
+// Without free space, a removal copies nothing.
+func TestRemovalWithoutSpaceIsInPlace(t *testing.T) {
+	d, key := openToSpill(t, vfs.NewMem(), spillLimit), []byte(zsetKey)
+	for _, full := range []bool{true, false} {
+		d.SetFull(full)
+		mustUpdate(t, d, func(tx *Tx) error {
+			id := tx.find(0, key).row.id
+			_, err := tx.ZRemRanks(key, 0, 199)
+			if inPlace := tx.find(0, key).row.id == id; inPlace != full {
+				t.Errorf("full is %v, and in place is %v", full, inPlace)
+			}
+			return err
+		})
+	}
+}
+
+type yieldCounter int
+
+func (n *yieldCounter) Yield()              { *n++ }
+func (n *yieldCounter) Offload(work func()) { work() }
+
+// Copies and refills let other clients run.
+func TestSpillsYield(t *testing.T) {
+	d := openToSpill(t, vfs.NewMem(), spillLimit)
+	for name, change := range map[string]func(*Tx){
+		"copy":   func(tx *Tx) { tx.Copy([]byte(listKey), []byte("copy"), true) },
+		"refill": func(tx *Tx) { _, _ = tx.ZRemRanks([]byte(zsetKey), 0, 199) },
+	} {
+		var yields yieldCounter
+		mustUpdate(t, d, func(tx *Tx) error { tx.SetScheduler(&yields); change(tx); return nil })
+		if yields < spillElements/yieldSteps {
+			t.Errorf("%s has yielded %d times", name, yields)
 		}
 	}
 }
