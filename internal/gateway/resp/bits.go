@@ -220,17 +220,18 @@ func (c *conn) bitop(tx *db.Tx, a [][]byte) {
 			how = 'o'
 		}
 		tx.ForgetReads()
-		eachWindow(tx, key, 0, 8*longest, func(s []byte, base, _, to int64) bool {
-			combineBits(how, out[1+base/8:][:to/8], s)
-			tx.Step(len(s) / bitopBytesPerStep)
-			return true
+		tx.Compute(int(longest/bitopBytesPerStep), func() {
+			eachWindow(tx, key, 0, 8*longest, func(s []byte, base, _, to int64) bool {
+				combineBits(how, out[1+base/8:][:to/8], s)
+				return true
+			})
 		})
 	}
 	tx.Set(a[2], out, false)
 	c.int(longest)
 }
 
-// bitopBytesPerStep is how many bytes BITOP combines in a step of db.Tx.Step.
+// bitopBytesPerStep is how many bytes BITOP combines in a step of db.Tx.Compute.
 const bitopBytesPerStep = 64
 
 // combineBits applies a source, which is zeros after its end, to the result of BITOP; how is a, o, x or n.

@@ -33,6 +33,7 @@ const (
 	onData      // works on keys, and runs no script
 	unbounded   // see limitFlags
 	yields      // writes, and answers with a stored value or may change far more than its arguments
+	rewrites    // stores a key's value again, unless that is a long string
 	streams     // has a reply that can be streamed (streaming.go)
 	fast        // see fastFlags
 )

@@ -189,7 +189,11 @@ func (c *conn) unpackAny(tx *db.Tx, p []byte) (kind db.Kind, put func(tx *db.Tx,
 		}
 		return kind, put
 	}
-	kind, size, put, err := unpackRedis(c.db.DB.Split(), tx.MayExpireFields(), p, tx.Hold)
+	const bytesPerStep = 16
+	var size int64
+	var err error
+	split := c.db.DB.Split()
+	tx.Compute(len(p)/bytesPerStep, func() { kind, size, put, err = unpackRedis(split, tx.MayExpireFields(), p, tx.Hold) })
 	if err != nil {
 		c.fail(payloadError(err))
 	} else if more := size - int64(len(p)); more > readSize && !tx.Admit(more) { // the request itself was admitted

@@ -66,7 +66,7 @@ func (c *conn) plan() (p plan, refusal string) {
 		case q.cmd.flags&(read|write) != 0:
 			x, need := p.part(at), q.cmd.demand(q.a)
 			x.used, x.writes = true, x.writes || q.cmd.flagsFor(q.a)&write != 0
-			x.whole = x.whole || q.needsRollback(need)
+			x.whole = x.whole || q.needsRollback(need, len(c.multi.list))
 			if name == "flushdb" {
 				x.flushes = true
 			} else {

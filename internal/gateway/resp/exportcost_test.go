@@ -31,7 +31,7 @@ func (s *Server) MeasureCommands(sum *Cost) {
 				run(c, tx, a)
 				runtime.ReadMemStats(&after)
 				sum.Allocated.Add(int64(after.TotalAlloc - before.TotalAlloc))
-				if !c.away {
+				if !c.away || c.l.jobs.current != nil { // A job keeps its turn.
 					sum.Records.Store(int64(tx.Memory()))
 				}
 			}

@@ -9,8 +9,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-// Keys that are larger than the limit of a command move to another database of the server.
-func TestLargeKeysMove(t *testing.T) {
+// dialWithSmallUnits serves two databases whose commands may take 64 KiB.
+func dialWithSmallUnits(t *testing.T) (*client, *resp.Server) {
 	addr, s := start(t, resp.Options{})
 	for _, name := range []string{"db0", "db1"} {
 		d, err := db.OpenMemory(db.Options{MaxUnitBytes: 64 << 10})
@@ -19,7 +19,13 @@ func TestLargeKeysMove(t *testing.T) {
 		}
 		s.put(name, d)
 	}
-	c, other := dial(t, addr), dial(t, addr)
+	return dial(t, addr), s.server
+}
+
+// Keys that are larger than the limit of a command move to another database of the server.
+func TestLargeKeysMove(t *testing.T) {
+	c, _ := dialWithSmallUnits(t)
+	other := c.another()
 	other.want("+OK", "SELECT", "1")
 	c.want(":2000", strings.Fields("ZADD z"+repeated(2000, " # #"))...)
 	c.want(":1", "EXPIREAT", "z", "9000000000")
@@ -31,6 +37,30 @@ func TestLargeKeysMove(t *testing.T) {
 		other.want(":2000", "ZCOUNT", key, "-inf", "+inf")
 		other.want(":9000000000", "EXPIRETIME", key)
 	}
+}
+
+// Commands that spill, or that go on outside of their turn, give the same results if they pause all the time.
+func TestLargeChangesPause(t *testing.T) {
+	c, s := dialWithSmallUnits(t)
+	c.want(":2000", strings.Fields("ZADD z"+repeated(2000, " # #"))...)
+	s.SetSlices(0)
+	for _, row := range [][2]string{{"COPY z copy", ":1"}, {"ZREMRANGEBYRANK copy 0 899", ":900"}, {"MOVE copy 1", ":1"},
+		{"RESTORE l 0", "+OK"}} {
+		a, before := strings.Fields(row[0]), s.Pauses()
+		if a[0] == "RESTORE" {
+			a = append(a, resp.ListPayload(2000))
+		}
+		if c.want(row[1], a...); s.Pauses() == before {
+			t.Errorf("%s has not paused", row[0])
+		}
+	}
+	c.runAll("MULTI\nCOPY z undone\nZUNIONSTORE large 1 z")
+	c.send("EXEC")
+	c.wantNext("-OOM")
+	c.want("[l z]", "KEYS", "*")
+	c.want(":2000", "LLEN", "l")
+	c.want("+OK", "SELECT", "1")
+	c.want(":1100", "ZCOUNT", "copy", element(900), "+inf")
 }
 
 // A key goes to another server's database as one payload, which is limited.

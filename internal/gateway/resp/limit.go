@@ -17,6 +17,9 @@ var errAwaitMemory = errors.New("the reply has to wait for memory")
 // attemptBytes is the limit of a blocked client's attempt, which cannot pause. Beyond it the command starts over.
 const attemptBytes = 1 << 20
 
+// maxRewrites is the length of the longest transaction whose rewritten values are too few to need a limit.
+const maxRewrites = 128
+
 // limitFlags marks the write commands whose changes or replies can be far larger than their requests, apart from those
 // that are unsized. It also marks the reads that gather nothing and use no state of the loop, and so can be streamed.
 func limitFlags(name string) (f flags) {
@@ -25,6 +28,7 @@ func limitFlags(name string) (f flags) {
 			" zremrangebylex hgetdel hgetex xreadgroup xclaim xautoclaim xgroup restore bitfield "
 		one = " lpop rpop blpop brpop lmove blmove rpoplpush brpoplpush spop zpopmin zpopmax bzpopmin bzpopmax getdel getex getset" +
 			" setbit setrange pfadd ltrim xtrim "
+		again = " expire pexpire expireat pexpireat persist rename renamenx append "
 		walks = " keys mget hgetall hkeys hvals hmget smembers lrange zrange zrevrange zrangebyscore zrevrangebyscore zrangebylex" +
 			" zrevrangebylex xrange xrevrange xread xpending xinfo "
 	)
@@ -33,6 +37,9 @@ func limitFlags(name string) (f flags) {
 	}
 	if strings.Contains(one, name) {
 		f |= yields
+	}
+	if strings.Contains(again, name) {
+		f |= rewrites
 	}
 	if strings.Contains(walks, name) {
 		f |= streams
@@ -45,8 +52,11 @@ func (cmd *command) needsRollback(need demand, a [][]byte) bool {
 	return need == growsUnsized || cmd.flags&unbounded != 0 && len(a) > 2
 }
 
-// needsRollback is the same within a transaction, where single values add up.
-func (q queued) needsRollback(need demand) bool {
+// needsRollback is the same within a transaction of so many commands, where single values add up.
+func (q queued) needsRollback(need demand, commands int) bool {
+	if q.cmd.flags&rewrites != 0 && commands > maxRewrites {
+		return true
+	}
 	setsAndGets := q.cmd.name == "set" && slices.ContainsFunc(q.a[3:], func(p []byte) bool { return is(p, "get") })
 	return need == scripted || q.cmd.flags&yields != 0 || setsAndGets || q.cmd.needsRollback(need, q.a)
 }

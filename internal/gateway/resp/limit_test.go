@@ -88,6 +88,27 @@ func TestLargeCommandsAreRefused(t *testing.T) {
 	}
 }
 
+// A long transaction of commands that store their keys' values again is limited too.
+func TestRewrittenValuesAreLimited(t *testing.T) {
+	const n = 130
+	c, value := startWithLimit(t, 512<<10, 0, 8<<10)
+	for i := range n {
+		c.want("+OK", "SET", element(i), value, "EX", "5000")
+	}
+	for _, command := range []string{"EXPIRE # 9", "PERSIST #", "RENAME # new#", "APPEND # x"} {
+		c.do("MULTI")
+		for i := range n {
+			c.do(strings.Fields(strings.ReplaceAll(command, "#", element(i)))...)
+		}
+		if reply := c.do("EXEC"); !strings.HasPrefix(reply, "-OOM") {
+			t.Fatalf("%s: %.60s", command, reply)
+		}
+		c.want(":8192", "STRLEN", element(0))
+		c.want(":0", "EXPIRE", element(0), "4000", "GT")
+		c.want(":0", "EXPIRE", element(0), "6000", "NX")
+	}
+}
+
 // Replies of many chunks arrive whole, also where heads and other replies are put before their parts.
 func TestRepliesInChunks(t *testing.T) {
 	const n = 70

@@ -83,7 +83,7 @@ func (c *conn) spop(tx *db.Tx, a [][]byte) {
 		c.err(err)
 		return
 	}
-	c.l.s.rng.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+	c.l.s.rng.Shuffle(len(list), func(i, j int) { tx.Step(1); list[i], list[j] = list[j], list[i] })
 	switch {
 	case len(a) == 3:
 		c.members(list, nil)

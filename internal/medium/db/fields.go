@@ -314,7 +314,7 @@ func (tx *Tx) randomFields(w *row, n int, rng *rand.Rand) (names [][]byte, value
 	if w.count > rankFar && int64(n) < living/(2*rankBlock)+2 && 2*living >= w.count && tx.hasRanks() {
 		return tx.drawFields(w, n, rng)
 	}
-	pick, i := choose(int(living), n, rng), 0
+	pick, i := tx.choose(int(living), n, rng), 0
 	tx.eachField(w, Bound{}, Bound{}, false, func(name []byte, v Value, _ int64) bool {
 		if len(pick) > 0 && i == pick[0] {
 			tx.Hold(len(name) + len(v))

@@ -8,7 +8,7 @@ func (tx *Tx) ForgetReads() {
 	}
 	tx.forgotAt = tx.size
 	for key, r := range tx.recs {
-		if r.dirty {
+		if tx.Step(1); r.dirty {
 			continue
 		}
 		delete(tx.recs, key)

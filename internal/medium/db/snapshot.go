@@ -82,7 +82,7 @@ func (s *Snapshot) Read(scheduler Scheduler, command func(*Tx)) error {
 func (s *Snapshot) Forget() {
 	if tx := &s.view; len(tx.recs) > 0 {
 		clear(tx.recs)
-		tx.spare, tx.blank = nil, nil
+		tx.size, tx.spare, tx.blank = 0, nil, nil
 	}
 }
 
