@@ -332,10 +332,12 @@ func (s *Server) reap(now time.Time) {
 	for _, c := range s.l.conns {
 		if c.long.stalled(now) {
 			c.close()
+		} else if c.db != nil && (c.away || c.long.going != nil) { // A long command or reply still uses its database.
+			c.db.used = now
 		}
 	}
 	for key, o := range s.dbs {
-		if o.DB.Err() == nil && (now.Sub(o.used) < idleAfter || s.observed(o.DB)) {
+		if o.DB.Err() == nil && (now.Sub(o.used) < idleAfter || s.observed(o.DB) || s.l.jobs.holds(o.DB)) {
 			continue
 		}
 		s.drop(key, o)

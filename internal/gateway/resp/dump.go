@@ -332,28 +332,23 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 		c.fail("ERR a transaction can not copy to another database")
 		return
 	}
-	var state db.KeyState
-	if away && !c.succeeded(tx.Reading(func() { state = tx.State(from) })) {
+	if away && !c.succeeded(tx.Reading(func() { k.move = tx.BeginMove(k.from) })) {
 		return
 	}
-	s, source, from := c.l.s, c.db.DB, k.from
+	s := c.l.s
 	c.leaveFor(func() func() {
 		done, err := s.storeCopy(k)
 		if err == nil && done && away { // it is there twice for a moment, but never lost
 			ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
 			defer cancel()
-			err = source.Update(ctx, func(tx *db.Tx) error {
-				if tx.Unchanged(from, state) { // else what others have written stays
-					tx.Del(db.None, from)
-				}
-				return nil
-			})
-			if err != nil {
+			if err = k.move.Finish(ctx); err != nil && !errors.Is(err, db.ErrMoveChanged) {
 				err = errHalfMoved(err)
 			}
 		}
 		return func() {
 			switch {
+			case errors.Is(err, db.ErrMoveChanged):
+				c.fail("TRYAGAIN the key was changed while it was being moved, and stays in this database")
 			case errors.As(err, new(refusedCopy)):
 				c.fail(err.Error())
 			case err != nil:

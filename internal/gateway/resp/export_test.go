@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/medium/db"
 )
 
 // Idle does what the server would if nothing happened for long.
@@ -127,6 +128,16 @@ func (s *Server) IdleAround(fn func()) {
 	})
 	fn()
 	s.eachConn(func(*conn) { s.reap(time.Now()) })
+}
+
+// Holds reports whether the server keeps a database open.
+func (s *Server) Holds(d *db.DB) (held bool) {
+	s.eachConn(func(*conn) {
+		for _, o := range s.dbs {
+			held = held || o.DB == d
+		}
+	})
+	return held
 }
 
 // FillScriptCache acts as if there were no room for another script.

@@ -1,6 +1,7 @@
 package resp_test
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"testing"
@@ -96,4 +97,58 @@ func TestBitmapsInTransactionAreLimited(t *testing.T) {
 	c.send("EXEC")
 	c.wantNext("-OOM")
 	c.want(":1", "DBSIZE")
+}
+
+// A key that is changed during its MOVE stays where it was, with the change.
+func TestBusyKeyDoesNotMove(t *testing.T) {
+	for _, row := range [][4]string{
+		{"RPUSH k a b", "LPOP k", "LLEN k", ":1"},
+		{"XADD k 1 f v\nXGROUP CREATE k g 0\nXREADGROUP GROUP g c STREAMS k >", "XACK k g 1", "XACK k g 1", ":0"},
+	} {
+		p := startPausing(t, true)
+		mover, c := dial(t, p.addr), dial(t, p.addr)
+		c.runAll(row[0])
+		p.during("db1", func() { mover.send("MOVE", "k", "1") }, func() { c.runAll(row[1]) })
+		mover.wantNext("-TRYAGAIN the key was changed")
+		c.want(row[3], strings.Fields(row[2])...)
+		c.want("+OK", "SELECT", "1")
+		c.want(":0", "DBSIZE")
+		mover.want(":1", "MOVE", "k", "1")
+		mover.want(":0", "DBSIZE")
+	}
+}
+
+// The source of a long COPY does not count as idle.
+func TestCopyKeepsItsSource(t *testing.T) {
+	p := startPausing(t, true)
+	c := dial(t, p.addr)
+	c.want("+OK", "SET", "k", "v")
+	p.during("db1", func() { c.send("COPY", "k", "k", "DB", "1") }, func() {
+		if p.server.IdleAround(func() {}); !p.server.Holds(p.get("db0")) {
+			t.Error("the source was released")
+		}
+	})
+	c.wantNext(":1")
+}
+
+// A copy at another server is not taken back, and the reply says so.
+func TestBusyKeyMovesToAnotherServer(t *testing.T) {
+	remote := startCluster(t, 1)
+	d, err := db.OpenMemory(db.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(d.Abort)
+	addr, _ := start(t, resp.Options{Open: func(ctx context.Context, _, name string, _ bool) (resp.Database, error) {
+		if name == "db0" {
+			return resp.Database{DB: d, Writer: true}, nil
+		}
+		err := d.Update(ctx, func(tx *db.Tx) error { _, err := tx.SAdd([]byte("k"), []byte("late")); return err })
+		return resp.Database{}, cmp.Or[error](err, remote.primary())
+	}})
+	c := dial(t, addr)
+	c.want(":1", "SADD", "k", "early")
+	c.send("MOVE", "k", "1")
+	c.wantNext("-ERR the key was copied, but")
+	c.want(":2", "SCARD", "k")
 }

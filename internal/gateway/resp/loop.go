@@ -130,7 +130,6 @@ func newLoop(s *Server) (*loop, error) {
 	l.jobs.firstSlice, l.jobs.laterSlice = firstSlice, laterSlice
 	l.timer = time.AfterFunc(time.Hour, l.part)
 	l.reaper = time.AfterFunc(idleAfter/2, l.reap)
-	l.wg.Go(l.lead)
 	return l, nil
 }
 

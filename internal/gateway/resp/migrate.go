@@ -210,14 +210,7 @@ func (m *migration) remove(ctx context.Context, d *db.DB) (changed []byte, err e
 			if tx.Next(); !k.arrived || !tx.Exists(db.None, k.name) {
 				continue
 			}
-			// Both checks are needed: the state misses changes of consumer groups, and the payload misses the case that
-			// the target is this database.
-			same := tx.Kind(k.name) == k.kind && tx.Unchanged(k.name, k.state)
-			if same && k.kind == db.Stream {
-				p, err := payloadOf(tx, d.Split(), k.name)
-				same = err == nil && bytes.Equal(p, k.payload)
-			}
-			if same {
+			if tx.Kind(k.name) == k.kind && tx.Unchanged(k.name, k.state) {
 				tx.Del(tx.Kind(k.name), k.name)
 			} else if changed == nil {
 				changed = k.name

@@ -23,6 +23,7 @@ type keyCopy struct {
 	kind              db.Kind
 	from, key         []byte // These are its names at the source and the destination.
 	replace           bool
+	move              *db.Move // It is nil for COPY.
 
 	payload []byte // A large key gets a payload only if it goes to another server.
 	expire  int64  // The payload expires at this Unix time in milliseconds, or never if it is 0.
@@ -45,7 +46,12 @@ func (k *keyCopy) packLarge(ctx context.Context) error {
 		return err
 	}
 	defer func() { k.claim.Set(payloadCopies * int64(len(k.payload))) }()
-	return k.source.View(ctx, func(tx *db.Tx) error { return tx.Reading(func() { k.pack(tx) }) })
+	return k.source.View(ctx, func(tx *db.Tx) error {
+		if err := k.move.Check(tx); err != nil {
+			return err
+		}
+		return tx.Reading(func() { k.pack(tx) })
+	})
 }
 
 // store writes the payload to a local database, and reports whether it did.
@@ -61,6 +67,7 @@ func (k *keyCopy) store(tx *db.Tx, split bool) bool {
 	if put(tx, k.key); k.expire != 0 {
 		tx.Expire(kind, k.key, k.expire)
 	}
+	k.move.Stored(tx)
 	return true
 }
 
@@ -105,7 +112,7 @@ func (s *Server) storeLocally(ctx context.Context, k *keyCopy) (stored bool, err
 	case !o.Writer:
 		return false, atoll.ErrDenied
 	case k.payload == nil:
-		return k.source.CopyTo(s.running, o.DB, k.kind, k.from, k.key, k.replace, syncLimit)
+		return k.source.CopyTo(s.running, o.DB, k.kind, k.from, k.key, k.replace, k.move, syncLimit)
 	}
 	if err = o.DB.Admit(ctx, int64(len(k.payload))); err == nil {
 		err = o.DB.Update(ctx, func(tx *db.Tx) error { stored = k.store(tx, o.DB.Split()); return nil })

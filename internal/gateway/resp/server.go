@@ -202,11 +202,11 @@ func New(o Options) (*Server, error) {
 	if s.empty, err = db.OpenMemory(db.Options{}); err != nil {
 		return nil, fmt.Errorf("open the empty database: %w", err)
 	}
-	s.joinCaches()
 	if s.l, err = newLoop(s); err != nil {
-		s.caches.part.Leave()
 		return nil, errors.Join(err, s.empty.Close(context.Background()))
 	}
+	s.joinCaches() // The share may post to the loop from now on, and the loop counts in the share.
+	s.l.wg.Go(s.l.lead)
 	for _, name := range []budget.Name{budget.Redis, budget.RedisForwarded} {
 		share := o.Memory.Share(name)
 		share.OnPressure(func() { s.l.post(func() { s.l.evictStalled(share) }) })
