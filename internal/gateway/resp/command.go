@@ -32,7 +32,10 @@ const (
 	fieldExpiry // see Options.OlderServers
 	onData      // works on keys, and runs no script
 	unbounded   // see limitFlags
-	yields      // writes, and answers with a stored value
+	yields      // writes, and answers with a stored value or may change far more than its arguments
+	rewrites    // stores a key's value again, unless that is a long string
+	streams     // has a reply that can be streamed (streaming.go)
+	fast        // see fastFlags
 )
 
 // command is a command of Redis.
@@ -201,16 +204,25 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	if c.tracker != nil {
 		c.tracker.beforeCommands(tx, d)
 	}
-	if cmd.needsRollback(need, a) {
-		c.runIfFits(tx, need, func() { c.execute(cmd, tx, a) })
+	if c.needsJob(cmd, need, a) {
+		c.runAsJob(cmd, tx, need, a)
 	} else {
-		c.execute(cmd, tx, a)
+		c.runInTurn(cmd, tx, need, a)
 	}
 	if c.tracker != nil && !c.away {
 		c.tracker.afterCommands(d)
 	}
 	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
 		c.l.serve(c.l.at)
+	}
+}
+
+// runInTurn runs a command that has been admitted.
+func (c *conn) runInTurn(cmd *command, tx *db.Tx, need demand, a [][]byte) {
+	if cmd.needsRollback(need, a) {
+		c.runIfFits(tx, need, func() { c.execute(cmd, tx, a) })
+	} else {
+		c.execute(cmd, tx, a)
 	}
 }
 
@@ -226,7 +238,10 @@ func (c *conn) resume(cmd *command, a [][]byte) {
 		c.leave()
 		return
 	}
+	c.mem.request = a[0]
 	c.call(cmd, a)
+	c.mem.request = nil
+	c.repeatWithMemory(a)
 }
 
 // cloneAll makes arguments outlive the buffer that they were read into.
@@ -317,10 +332,12 @@ func (s *Server) reap(now time.Time) {
 	for _, c := range s.l.conns {
 		if c.long.stalled(now) {
 			c.close()
+		} else if c.db != nil && (c.away || c.long.going != nil) { // A long command or reply still uses its database.
+			c.db.used = now
 		}
 	}
 	for key, o := range s.dbs {
-		if o.DB.Err() == nil && (now.Sub(o.used) < idleAfter || s.observed(o.DB)) {
+		if o.DB.Err() == nil && (now.Sub(o.used) < idleAfter || s.observed(o.DB) || s.l.jobs.holds(o.DB)) {
 			continue
 		}
 		s.drop(key, o)

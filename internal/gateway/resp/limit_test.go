@@ -48,10 +48,13 @@ func TestLargeCommandsAreRefused(t *testing.T) {
 			t.Fatalf("%s: %.60s, and %s became %s", what, reply, before, now)
 		}
 	}
-	for _, command := range []string{"HGETALL h", "HVALS h", "HRANDFIELD h 200 WITHVALUES", "LRANGE l 0 -1", "SMEMBERS s", "SUNION s s",
-		"SINTER s s", "SDIFF s none", "ZRANGE z 0 -1", "ZUNION 1 z", "XRANGE x - +", "XREAD STREAMS x 0", "SORT l ALPHA", "DUMP h", "DUMP x"} {
+	streamed := []string{"HGETALL h", "HVALS h", "LRANGE l 0 -1", "SMEMBERS s", "ZRANGE z 0 -1", "XRANGE x - +", "XREAD STREAMS x 0"}
+	for _, command := range append([]string{"HRANDFIELD h 200 WITHVALUES", "SUNION s s",
+		"SINTER s s", "SDIFF s none", "ZUNION 1 z", "SORT l ALPHA", "DUMP h", "DUMP x"}, streamed...) {
 		a := strings.Fields(command)
-		refused(command, c.do(a...))
+		if !slices.Contains(streamed, command) {
+			refused(command, c.do(a...))
+		}
 		c.do("MULTI")
 		c.do(a...)
 		c.do("PING")
@@ -61,7 +64,7 @@ func TestLargeCommandsAreRefused(t *testing.T) {
 		}
 	}
 	for _, command := range []string{"LPOP l 200", "LMPOP 1 l LEFT COUNT 200", "SPOP s 200", "ZPOPMIN z 200", "ZREMRANGEBYRANK z 0 99",
-		"XREADGROUP GROUP g c STREAMS x >", "COPY h new", "SUNIONSTORE new s", "ZRANGESTORE new z 0 -1"} {
+		"XREADGROUP GROUP g c STREAMS x >", "SUNIONSTORE new s", "ZRANGESTORE new z 0 -1"} {
 		a := strings.Fields(command)
 		refused(command, c.do(a...))
 		c.do("MULTI")
@@ -82,6 +85,27 @@ func TestLargeCommandsAreRefused(t *testing.T) {
 	c.want(":1", "HSET", "one", "f", large)
 	if c.do("HGETALL", "one") != "[f "+large+"]" {
 		t.Error("a single value was refused")
+	}
+}
+
+// A long transaction of commands that store their keys' values again is limited too.
+func TestRewrittenValuesAreLimited(t *testing.T) {
+	const n = 130
+	c, value := startWithLimit(t, 512<<10, 0, 8<<10)
+	for i := range n {
+		c.want("+OK", "SET", element(i), value, "EX", "5000")
+	}
+	for _, command := range []string{"EXPIRE # 9", "PERSIST #", "RENAME # new#", "APPEND # x"} {
+		c.do("MULTI")
+		for i := range n {
+			c.do(strings.Fields(strings.ReplaceAll(command, "#", element(i)))...)
+		}
+		if reply := c.do("EXEC"); !strings.HasPrefix(reply, "-OOM") {
+			t.Fatalf("%s: %.60s", command, reply)
+		}
+		c.want(":8192", "STRLEN", element(0))
+		c.want(":0", "EXPIRE", element(0), "4000", "GT")
+		c.want(":0", "EXPIRE", element(0), "6000", "NX")
 	}
 }
 
@@ -177,7 +201,7 @@ func TestRefusedTransactionPublishesNothing(t *testing.T) {
 	}
 }
 
-// The limit also holds for a command that had to wait.
+// The limit also holds for a command that had to wait, unless its reply is streamed.
 func TestBlockedCommandsAreLimited(t *testing.T) {
 	c, _ := startWithLimit(t, 512<<10, 100, 8<<10)
 	c.want("+OK", "XGROUP", "CREATE", "new", "g", "0", "MKSTREAM")
@@ -187,7 +211,8 @@ func TestBlockedCommandsAreLimited(t *testing.T) {
 		waiter.send(strings.Fields(row[1])...)
 		limited{t: t}.until("the client waits", func() bool { return strings.Contains(c.do("INFO", "clients"), "blocked_clients:1") })
 		c.want("+OK", "RENAME", row[0], "new")
-		if reply := waiter.reply(false); !strings.HasPrefix(reply, "-OOM") {
+		reply, streams := waiter.reply(false), strings.HasPrefix(row[1], "XREAD ")
+		if streams && strings.Count(reply, "[f ") != 100 || !streams && !strings.HasPrefix(reply, "-OOM") {
 			t.Fatalf("%s: %.60s", row[1], reply)
 		}
 		c.want("+OK", "RENAME", "new", row[0])

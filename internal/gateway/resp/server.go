@@ -146,6 +146,9 @@ type Server struct {
 	dbs     map[string]*opened // by user and name
 	opening map[string]*opening
 	scripts scripts
+	caches  caches
+
+	stateBytes int // see mayKeep
 
 	handovers handovers
 
@@ -202,6 +205,8 @@ func New(o Options) (*Server, error) {
 	if s.l, err = newLoop(s); err != nil {
 		return nil, errors.Join(err, s.empty.Close(context.Background()))
 	}
+	s.joinCaches() // The share may post to the loop from now on, and the loop counts in the share.
+	s.l.wg.Go(s.l.lead)
 	for _, name := range []budget.Name{budget.Redis, budget.RedisForwarded} {
 		share := o.Memory.Share(name)
 		share.OnPressure(func() { s.l.post(func() { s.l.evictStalled(share) }) })
@@ -270,6 +275,7 @@ func (s *Server) Close() error {
 	s.endRunning()
 	s.l.post(s.l.beginStop)
 	s.l.wg.Wait()
+	s.caches.part.Leave()
 	s.endServing()
 	s.wg.Wait()
 	return s.empty.Close(context.Background())

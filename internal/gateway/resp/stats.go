@@ -135,6 +135,9 @@ func (c *conn) execute(cmd *command, tx *db.Tx, a [][]byte) {
 	if len(c.l.monitors) > 0 && cmd.name != "exec" {
 		c.show(cmd, a)
 	}
+	if tx != nil {
+		tx.ForgetReads()
+	}
 	readsOne := cmd.readsOneKey()
 	if cmd.flags&looksUp != 0 && !readsOne {
 		c.countLookups(cmd, tx, a)
@@ -161,7 +164,11 @@ func (c *conn) runTimed(cmd *command, tx *db.Tx, a [][]byte, stats *commandStats
 		weight = timedEvery
 	}
 	begun := time.Since(c.l.s.started) // time.Since reads one clock, while time.Now reads two.
+	pauses := c.l.jobs.pauses
 	c.runLimited(cmd, tx, a)
+	if c.l.jobs.current != nil && c.l.jobs.pauses != pauses { // The method resumeJob counts the slices.
+		return
+	}
 	stats.time += weight * (time.Since(c.l.s.started) - begun)
 }
 
@@ -207,6 +214,7 @@ func (c *conn) countLookups(cmd *command, tx *db.Tx, a [][]byte) {
 		keys = keys[1:]
 	}
 	for _, key := range keys {
+		tx.ForgetReads()
 		c.countLookup(tx.Exists(db.None, key))
 	}
 }

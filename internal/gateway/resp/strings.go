@@ -241,11 +241,16 @@ func (c *conn) getex(tx *db.Tx, a [][]byte) {
 
 func (c *conn) mget(tx *db.Tx, a [][]byte) {
 	c.array(len(a) - 1)
+	var hits int64
 	for _, key := range a[1:] {
 		v, err := tx.Look(key) // another type is as good as nothing
-		c.countLookup(v != nil || err != nil)
+		if v != nil || err != nil {
+			hits++
+		}
 		c.value(v)
 	}
+	k := &c.stats().keys // An aborted command counts when it is repeated.
+	k.hits, k.misses = k.hits+hits, k.misses+int64(len(a)-1)-hits
 }
 
 func (c *conn) mset(tx *db.Tx, a [][]byte) {
@@ -412,8 +417,8 @@ func (c *conn) setrange(tx *db.Tx, a [][]byte) {
 }
 
 func (c *conn) lcs(tx *db.Tx, a [][]byte) {
-	v1, err1 := tx.Get(a[1])
-	v2, err2 := tx.Get(a[2])
+	n1, err1 := tx.Strlen(a[1])
+	n2, err2 := tx.Strlen(a[2])
 	if err1 != nil || err2 != nil {
 		c.fail("ERR The specified keys must contain string values")
 		return
@@ -443,12 +448,20 @@ func (c *conn) lcs(tx *db.Tx, a [][]byte) {
 		c.fail("ERR If you want both the length and indexes, please just use IDX.")
 		return
 	}
-	x, y := v1.Text(), v2.Text()
-	if int64(len(x)+1)*int64(len(y)+1) > maxBulk/4 {
+	var x, y []byte
+	if cells := (n1 + 1) * (n2 + 1); 4*cells <= min(maxBulk, int64(tx.MaxBytes())) {
+		x, y = tx.Part(a[1], 0, n1), tx.Part(a[2], 0, n2)
+	} else if 4*cells <= maxBulk {
+		c.err(db.ErrMemory)
+		return
+	} else {
 		c.fail("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
 		return
 	}
-	common, matches := longest(x, y)
+	var common []byte
+	var matches []match
+	const cellsPerStep = 64
+	tx.Compute(len(x)*len(y)/cellsPerStep, func() { common, matches = longest(x, y) })
 	switch {
 	case length:
 		c.int(int64(len(common)))

@@ -22,6 +22,8 @@
 // the garbage collector's work (shelf); only the rest is looked for in Pebble. Who knows what
 // the next commands will ask for has that read before their turn, side by side (Tx.Ahead).
 //
+// A long command may pause in its turn (Scheduler), or read from a Snapshot instead.
+//
 // Update and View do all three. So a thousand changes of one counter between two
 // syncs are one record, and a reply costs no more than a map look-up.
 //
@@ -58,6 +60,8 @@
 //	    whether or not they are removed yet. Their removal is bounded in each unit.
 //	T9  A unit that can be rolled back takes a limited amount of memory, beside its largest
 //	    value. One that needs more fails with ErrMemory and changes nothing (limit.go).
+//	T10 Elements that reach the index before their unit are garbage until its batch stores
+//	    their row, and their id is never used again (spill.go).
 //
 // Locks: Txn.mu, then DB.turn, then DB.groups; neither is held while waiting for a disk, except
 // that a turn reads from Pebble what nobody has read ahead, and may first wait for a long batch

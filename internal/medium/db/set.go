@@ -25,6 +25,31 @@ func (tx *Tx) SRem(key, member []byte) (bool, error) {
 	return tx.remove(Set, key, member, 's', "srem")
 }
 
+// SPop removes the members that Random returns, and returns them.
+func (tx *Tx) SPop(key []byte, n int, rng *rand.Rand) ([][]byte, error) {
+	names, _, err := tx.Random(Set, key, n, rng)
+	if len(names) == 0 {
+		return nil, err
+	}
+	r, _ := tx.get(Set, key)
+	if r.row.packed != nil || !tx.movesRest(r.row, int64(len(names))) {
+		for _, name := range names {
+			tx.SRem(key, name)
+		}
+		return names, nil
+	}
+	gone := names
+	tx.refill(r, r.row.count-int64(len(gone)), func(next *row, p pair) {
+		if name := p.key[collectionPrefix:]; len(gone) > 0 && name == string(gone[0]) {
+			gone = gone[1:]
+		} else {
+			tx.put(tx.blindElement(next, name), nil)
+		}
+	}, allOf(prefixElement, r.row.id))
+	tx.changed(r, 's', "srem")
+	return names, nil
+}
+
 // SHas reports whether a set has a member.
 func (tx *Tx) SHas(key, member []byte) (bool, error) {
 	r, err := tx.getFor(Set, key, member)
@@ -62,8 +87,8 @@ func (tx *Tx) Random(kind Kind, key []byte, n int, rng *rand.Rand) (names [][]by
 		names, values = tx.randomFields(w, n, rng)
 		return names, values, nil
 	}
-	pick := choose(int(w.count), n, rng)
-	if w.count > rankFar && int64(n) < w.count/(2*rankBlock)+2 && tx.txn == nil {
+	pick := tx.choose(int(w.count), n, rng)
+	if w.count > rankFar && int64(n) < w.count/(2*rankBlock)+2 && tx.hasRanks() {
 		for _, rank := range pick {
 			name := tx.nameAt(prefixElement, w, int64(rank))
 			names = append(names, name)
@@ -83,6 +108,17 @@ func (tx *Tx) Random(kind Kind, key []byte, n int, rng *rand.Rand) (names [][]by
 		}
 	}
 	return names, values, nil
+}
+
+// choose offloads a large choice. That gets a generator of its own, since others may use rng meanwhile.
+func (tx *Tx) choose(count, n int, rng *rand.Rand) []int {
+	if min(n, count) < offloadSteps {
+		return choose(count, n, rng)
+	}
+	var list []int
+	own := rand.New(rand.NewPCG(rng.Uint64(), rng.Uint64()))
+	tx.Compute(offloadSteps, func() { list = choose(count, n, own) })
+	return list
 }
 
 // choose returns n of the numbers below count, ascending.
