@@ -268,6 +268,9 @@ type opened struct {
 	replays bool // it is opened for a replay
 
 	scanned time.Time // A scan last returned a cursor at this time.
+
+	census  db.Census // INFO last found these figures.
+	changes uint64
 }
 
 // idleAfter is how long an opened database that nobody uses is held.

@@ -148,6 +148,11 @@ func (c *conn) partlyAnswered() bool { return c.far != nil && c.far.answered > 0
 // goOn uses the input that there is: one buffer for each round, so that all get
 // their turn.
 func (c *conn) goOn() {
+	if w := c.wait; w != nil && w.startsOver && !c.away {
+		defer c.survive()
+		c.giveUp(w, w.again)
+		return
+	}
 	if c.tracker != nil {
 		c.keepTracking()
 	}

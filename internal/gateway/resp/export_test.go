@@ -178,8 +178,9 @@ func (s *Server) HoldJob(start func()) (release func()) {
 
 // Block keeps the loop busy until release is called.
 func (s *Server) Block() (release func()) {
-	released := make(chan struct{})
-	s.l.post(func() { <-released })
+	blocked, released := make(chan struct{}), make(chan struct{})
+	s.l.post(func() { close(blocked); <-released })
+	<-blocked
 	return func() { close(released) }
 }
 
@@ -191,4 +192,14 @@ func (s *Server) Streams() (n, buffered int) {
 		}
 	})
 	return n, buffered
+}
+
+// RestartWithFault makes the blocked clients start over, and their commands panic.
+func (s *Server) RestartWithFault() {
+	s.eachConn(func(c *conn) {
+		if c.wait != nil {
+			c.wait.again = func() { panic("fault") }
+			c.startOver()
+		}
+	})
 }

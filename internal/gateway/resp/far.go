@@ -359,8 +359,12 @@ func (c *conn) exchange(f *far) func() func() {
 		var a answer
 		a.out, a.done, a.more, a.err = f.ask()
 		a.took = time.Since(f.sentAt)
-		if invalidates && a.done == len(f.starts) && f.rest == nil {
+		switch {
+		case !invalidates || a.done < len(f.starts):
+		case f.rest == nil:
 			f.awaitInvalidations()
+		default:
+			f.rest.beforeEnd = f.awaitInvalidations
 		}
 		return func() { c.finishExchange(f, a) }
 	}

@@ -199,9 +199,11 @@ func (c *conn) evaluate(reports []report) *survey {
 				continue
 			}
 			i := number(r.name[2:])
+			o.census.Counted = false // The last figures stand in for those of a busy database.
 			if tx := c.turnForLook(o.DB, r.glimpse.DB == nil); tx != nil {
-				v.census[i], v.changes = tx.Census(), v.changes+tx.Seq()
+				o.census, o.changes = tx.Census(), tx.Seq()
 			}
+			v.census[i], v.changes = o.census, v.changes+o.changes
 			if !v.census[i].Counted {
 				v.missing++
 			}

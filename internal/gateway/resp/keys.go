@@ -106,7 +106,7 @@ func (c *conn) keys(tx *db.Tx, a [][]byte) {
 					c.bulk(name)
 					n++
 				}
-				return !c.cut && !c.abandoned()
+				return !c.cut
 			})
 		}
 		return n

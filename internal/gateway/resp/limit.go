@@ -80,11 +80,7 @@ func (c *conn) limitRetry(a [][]byte, try func(*db.Tx) bool) func(*db.Tx) bool {
 	if need != reads && !cmd.needsRollback(need, a) {
 		return try
 	}
-	startsOver := false
 	return func(tx *db.Tx) (answered bool) {
-		if startsOver {
-			return false
-		}
 		c.mem.tx, c.mem.streams = tx, false
 		tx.LowerLimit(attemptBytes)
 		defer func() { c.mem.tx = nil; tx.LowerLimit(0) }()
@@ -99,9 +95,8 @@ func (c *conn) limitRetry(a [][]byte, try func(*db.Tx) bool) func(*db.Tx) bool {
 			return answered
 		}
 		c.truncate(from)
-		if startsOver = errors.Is(err, db.ErrMemory); startsOver {
-			w := c.wait
-			c.l.post(func() { c.giveUp(w, w.again) })
+		if errors.Is(err, db.ErrMemory) {
+			c.startOver()
 			return false
 		}
 		c.err(err)

@@ -140,3 +140,64 @@ func TestPingNoticesABlockedLoop(t *testing.T) {
 		t.Errorf("%v while the loop is blocked, and then %v", blocked, free)
 	}
 }
+
+// A blocked client that has to start over while its round waits for the disk keeps the order of its replies.
+func TestBlockedCommandStartsOverInOrder(t *testing.T) {
+	const n = 150
+	s := startScarce(t)
+	producer, value := dial(t, s.addr), strings.Repeat("x", 8<<10)
+	consumer, reader, other := producer.another(), producer.another(), producer.another()
+	producer.do(strings.Fields("RPUSH l" + repeated(n, " "+value))...)
+	reader.do(strings.Fields("RPUSH long" + repeated(2000, " #"))...)
+	consumer.want(":0", "LLEN", "jobs")
+	other.want("+PONG", "PING")
+	s.server.SetSlices(0)
+	synced := make(chan struct{})
+	pause := func() { <-synced }
+	s.pause.Store(&pause)
+	release := s.server.HoldJob(func() {
+		defer s.server.Block()()
+		_, _ = io.WriteString(consumer, "BLMPOP 0 1 jobs LEFT COUNT 1000\r\nPING\r\n") // The read fails too.
+		producer.send("RENAME", "l", "jobs")
+		reader.send("LRANGE", "long", "0", "-1")
+	})
+	other.want("+PONG", "PING")
+	close(synced)
+	producer.hears("+OK")
+	other.want("+PONG", "PING")
+	release()
+	if first, second := consumer.reply(false), consumer.reply(false); strings.Count(first, value) != n || second != "+PONG" {
+		t.Errorf("the replies are %.20s and %.20s", first, second)
+	}
+}
+
+func TestFaultAfterStartingOverEndsOnlyTheConnection(t *testing.T) {
+	c, server := startWithKeys(t, 1)
+	waiter := c.another()
+	waiter.send("BLPOP", "jobs", "0")
+	c.awaitBlocked("1")
+	server.RestartWithFault()
+	if reply, err := io.ReadAll(waiter); len(reply) > 0 {
+		t.Errorf("the client got %q: %v", reply, err)
+	}
+	c.want("+PONG", "PING")
+}
+
+// Paused commands neither hide a database from INFO nor count as scripts.
+func TestPausedCommandsDisturbNoOthers(t *testing.T) {
+	c, server := startWithKeys(t, 1000)
+	before := c.do("INFO", "keyspace")
+	server.SetSlices(0)
+	defer server.HoldJob(func() { c.another().send("HGETALL", "h") })()
+	if have := c.do("INFO", "keyspace"); have != before || !strings.Contains(have, "db0:keys=1004") {
+		t.Errorf("%q became %q", before, have)
+	}
+	for range 64 {
+		defer server.HoldJob(func() { _, _ = io.WriteString(c.another(), "MULTI\r\n"+strings.Repeat("PING\r\n", 1000)+"EXEC\r\n") })()
+	}
+	c.want("+OK", "SELECT", "1")
+	pauses := server.Pauses()
+	for server.Pauses() == pauses && !t.Failed() {
+		c.want(":1", "EVAL", "for i = 1, 1e5 do end return 1", "0")
+	}
+}

@@ -20,7 +20,7 @@ const (
 	laterSlice = time.Millisecond
 	jobTick    = 2 * time.Millisecond // A script checks the time at this interval.
 
-	maxPausedJobs = 64 // This limit is per user.
+	maxPausedScripts = 64 // This limit is per user.
 	// maxStretch is how many times its time limit a script may take with its pauses. By default that
 	// is less than syncLimit, after which those who wait for its database give up.
 	maxStretch = 4
@@ -131,9 +131,10 @@ func (js *jobs) pause() {
 	j.coroutine.yield(struct{}{})
 }
 
-func (js *jobs) pausedOf(user string) (n int) {
+// pausedScripts returns how many scripts of a user are paused.
+func (js *jobs) pausedScripts(user string) (n int) {
 	for _, j := range js.paused {
-		if j.c.user == user {
+		if j.c.user == user && j.script.client != nil {
 			n++
 		}
 	}

@@ -201,7 +201,7 @@ func (m *machine) interrupted() error {
 		if jobs.draining {
 			return atoll.ErrClosed
 		}
-		if jobs.pausedOf(run.client.user) >= maxPausedJobs {
+		if jobs.pausedScripts(run.client.user) >= maxPausedScripts {
 			return atoll.ErrBusy
 		}
 		before := time.Now()

@@ -151,6 +151,8 @@ type wanted struct {
 	again func()               // begins anew
 	timer *time.Timer
 	bytes int // see mayKeep
+
+	startsOver bool // The command runs again as soon as the connection is not away.
 }
 
 // waiting is what the loop knows of a database to whose changes it listens.
@@ -252,6 +254,14 @@ func (c *conn) giveUp(w *wanted, answer func()) {
 	c.l.again = append(c.l.again, c)
 }
 
+// startOver has goOn run a blocked client's command again. That must not happen while the connection is away, because
+// the command may go away too.
+func (c *conn) startOver() {
+	if !c.wait.startsOver {
+		c.wait.startsOver, c.l.again = true, append(c.l.again, c)
+	}
+}
+
 // unblock ends the client's wait.
 func (c *conn) unblock() {
 	w := c.wait
@@ -312,7 +322,7 @@ func (l *loop) serveBlocked() {
 			for _, list := range on.clients { // nothing was done for them, and they may wait elsewhere
 				for _, c := range list {
 					if w := c.wait; w != nil && w.db == d { // it is listed twice if it names a key twice
-						c.giveUp(w, w.again)
+						c.startOver()
 					}
 				}
 			}
@@ -355,7 +365,7 @@ func (l *loop) serve(d *db.DB) {
 		}
 		for _, e := range events {
 			for _, c := range append([]*conn(nil), on.clients[e.Key]...) {
-				if c.wait == nil || c.wait.db != d {
+				if c.wait == nil || c.wait.db != d || c.wait.startsOver {
 					continue
 				}
 				c.join()

@@ -1,7 +1,7 @@
 package resp
 
 // A client must get the invalidations of its own write no later than the reply. A remote primary
-// pushes them after the reply, so the gateway holds the reply back until they have arrived.
+// pushes them after the reply, so the gateway holds the reply, or its last part, back until they have arrived.
 
 // mayInvalidateOwnCache reports whether the requests for a remote primary may change cached keys.
 func (c *conn) mayInvalidateOwnCache(f *far) bool {

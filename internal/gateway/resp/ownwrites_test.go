@@ -2,8 +2,10 @@ package resp_test
 
 import (
 	"context"
+	"io"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,4 +45,40 @@ func TestOwnWriteInvalidatesWithReply(t *testing.T) {
 			}
 		}
 	}
+}
+
+// notedPushes is latePushes that notes when a push has arrived.
+type notedPushes struct {
+	latePushes
+	arrived *atomic.Bool
+}
+
+func (c notedPushes) Read(p []byte) (int, error) {
+	n, err := c.latePushes.Read(p)
+	if n == 1 && p[0] == '>' {
+		c.arrived.Store(true)
+	}
+	return n, err
+}
+
+// A reply that is forwarded in parts does not end before the invalidations of the writes before it are there.
+func TestOwnWriteInvalidatesWithLargeReply(t *testing.T) {
+	servers := startCluster(t, 2)
+	value, primary := strings.Repeat("x", 1<<20+1<<10), servers.peers["0"]
+	servers.dial(0, "alice").want("+OK", "SET", "large", value)
+	var arrived atomic.Bool
+	servers.mu.Lock()
+	servers.next = &resp.Elsewhere{Connect: func(ctx context.Context) (net.Conn, error) {
+		conn, err := primary.Connect(ctx)
+		return notedPushes{latePushes{conn}, &arrived}, err
+	}}
+	servers.mu.Unlock()
+	c := servers.tracking(1)
+	c.pushedBefore("GET", "k")
+	_, _ = io.WriteString(c, "SET k v\r\nGET large\r\n") // The read fails too.
+	if c.hears("+OK"); c.reply(false) != value || !arrived.Load() {
+		t.Error("the reply has come without the invalidation")
+	}
+	c.hears("[invalidate [k]]")
+	c.want("v", "GET", "k")
 }

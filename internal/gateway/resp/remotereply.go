@@ -23,6 +23,8 @@ type replyReader struct {
 	bytes   int           // So many bytes of the present value are still to come.
 	pending []byte        // These bytes did not fit into the last Read.
 	done    chan struct{} // If this is not nil, it is closed when r is free for the next reply.
+
+	beforeEnd func() // If this is not nil, Read calls it before it returns the last bytes.
 }
 
 // appendReply appends the next reply as it is.
@@ -100,6 +102,9 @@ func (s *replyReader) Read(p []byte) (n int, err error) {
 	}
 	n = copy(p, s.pending)
 	if s.pending = s.pending[n:]; len(s.pending) == 0 && s.ended() {
+		if s.beforeEnd != nil {
+			s.beforeEnd()
+		}
 		return n, io.EOF
 	}
 	return n, nil

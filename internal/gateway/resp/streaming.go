@@ -144,8 +144,11 @@ func (k *sink) counted(fn func() int) int {
 	return n
 }
 
-// Yield implements db.Scheduler.
+// Yield implements db.Scheduler. It aborts the command if the stream has ended.
 func (k *sink) Yield() {
+	if err := k.ctx.Err(); err != nil {
+		k.tx.Abort(err)
+	}
 	if time.Since(k.beat) > streamHeartbeat {
 		_, _ = k.pipe.Write(nil) // The next output meets the error too.
 		k.beat = time.Now()
@@ -154,9 +157,6 @@ func (k *sink) Yield() {
 
 // Offload implements db.Scheduler.
 func (k *sink) Offload(work func()) { work() }
-
-// abandoned reports whether the command's stream has ended. A walk that may go on for long without output has to ask.
-func (c *conn) abandoned() bool { return c.sink != nil && c.sink.ctx.Err() != nil }
 
 // readStreamed is conn.read for XREAD on a snapshot. It finds the streams that have entries before it answers.
 func (c *conn) readStreamed(tx *db.Tx, r *reading) bool {

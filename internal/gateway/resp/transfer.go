@@ -89,10 +89,15 @@ func (c *conn) sendPart() {
 					c.out = append(c.out, '\r', '\n')
 				}
 				c.long.going, c.long.part, c.l.again = nil, nil, append(c.l.again, c)
+				if c.tracker != nil { // The end of the round sends the last part together with the invalidations.
+					c.join()
+				}
 			} else if err != nil { // which the protocol cannot say in the middle of a reply
 				c.close()
 			}
-			c.flush()
+			if !c.in {
+				c.flush()
+			}
 		})
 	})
 }

@@ -268,6 +268,7 @@ func (tx *Tx) length(w *row) int64 {
 	end := w.timeKey(tx.now+1, nil)
 	var overdue int64
 	it := tx.walk(tx.firstOverdue(w), end, false)
+	defer it.close() // The walk may be aborted.
 	for (overdue <= rankFar || !tx.hasRanks()) && it.next() {
 		overdue++
 	}

@@ -38,6 +38,8 @@ type usage struct {
 	gathered int  // The command has gathered so many bytes.
 	largest  int  // The largest single value is exempt.
 	torn     bool // A change was aborted, so records may differ from the index without being dirty.
+
+	ranked *rankedName // A read has looked this up last. A snapshot, which has no ranks, inherits it.
 }
 
 // MaxBytes returns how much memory a unit may take, apart from its largest value.

@@ -129,3 +129,25 @@ func (tx *Tx) nameAt(prefix byte, w *row, rank int64) []byte {
 	}
 	return nil // the database has failed
 }
+
+// rankedName is the name with some rank among the scores of a sorted set.
+type rankedName struct {
+	id   uint64
+	rank int64
+	name []byte
+}
+
+// scoreAt is nameAt for the scores of a sorted set. It returns nil if the name can only be found by a walk.
+func (tx *Tx) scoreAt(w *row, rank int64) []byte {
+	if !tx.hasRanks() {
+		if known := tx.usage.ranked; known != nil && known.id == w.id && known.rank == rank {
+			return known.name
+		}
+		return nil
+	}
+	name := tx.nameAt(prefixScore, w, rank)
+	if tx.usage.mode == limitReads {
+		tx.usage.ranked = &rankedName{w.id, rank, name}
+	}
+	return name
+}

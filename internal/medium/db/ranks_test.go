@@ -2,6 +2,8 @@ package db_test
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -116,6 +118,44 @@ func TestRandomIsFair(t *testing.T) {
 	for digit, want := range map[int]float64{0: .1, 5: .1, 1: .2, 4: .2, 6: .2, 9: .2} {
 		if have := float64(counts[digit]) / (2 * rounds); have < want*.75 || have > want*1.25 {
 			t.Errorf("last digit %d: %.3f, want %.1f", digit, have, want)
+		}
+	}
+}
+
+// yieldCounter is a scheduler that counts how often a command yields.
+type yieldCounter int
+
+func (n *yieldCounter) Yield()              { *n++ }
+func (n *yieldCounter) Offload(work func()) { work() }
+
+// A read that is repeated on a snapshot does not walk to its first rank. Other reads there are right too.
+func TestSnapshotInheritsRank(t *testing.T) {
+	d := openOn(t, vfs.NewMem(), db.Options{})
+	tx := d.Enter()
+	for i := range 3000 {
+		tx.ZPut(b("z"), b(fmt.Sprint(10000+i)), 1, 0)
+	}
+	tx.Leave()
+	for back, want := range map[bool]string{false: "12000 12001 ", true: "10999 10998 "} {
+		var have string
+		from := func(start int64) func(*db.Tx) {
+			return func(tx *db.Tx) {
+				tx.ZRanks(b("z"), start, start, back, func(m []byte, _ db.Score) bool { have += string(m) + " "; return true })
+			}
+		}
+		tx := d.Enter()
+		tx.Reading(func() { from(2000)(tx) })
+		s, err := tx.Snapshot()
+		if tx.Leave(); err != nil {
+			t.Fatal(err)
+		}
+		var same, other yieldCounter
+		have = ""
+		err = s.Use(t.Context(), func(context.Context, *db.Snapshot) error {
+			return errors.Join(s.Read(&same, from(2000)), s.Read(&other, from(2001)))
+		})
+		if err != nil || have != want || same > 1 {
+			t.Errorf("%q after %d yields, want %q: %v", have, same, want, err)
 		}
 	}
 }

@@ -32,7 +32,7 @@ func (db *DB) Snapshot(ctx context.Context, fn func(context.Context, *Snapshot) 
 
 // Snapshot ends the unit and returns the present state. The caller must call its method Use, outside of the turn.
 func (tx *Tx) Snapshot() (*Snapshot, error) {
-	db := tx.db
+	db, ranked := tx.db, tx.usage.ranked
 	if !db.version && len(tx.dirty) > 0 {
 		tx.apply(false)
 	}
@@ -41,6 +41,7 @@ func (tx *Tx) Snapshot() (*Snapshot, error) {
 	}
 	s := &Snapshot{snap: db.index.NewSnapshot(), mark: tx.Mark()}
 	s.view = Tx{db: db, base: s.snap, frozen: true, now: tx.now, recs: make(map[string]*rec), counters: tx.counters}
+	s.view.usage.ranked = ranked
 	db.readers.Add(1)
 	return s, nil
 }

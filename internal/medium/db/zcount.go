@@ -33,6 +33,7 @@ func (tx *Tx) countNames(prefix byte, w *row, low, high Bound) (n int64) {
 		maxWalk = rankBlock
 	}
 	it := tx.walkNames(group, low, high, false)
+	defer it.close() // The walk may be aborted.
 	for n <= maxWalk && it.next() {
 		n++
 	}

@@ -152,8 +152,8 @@ func (tx *Tx) ZRanks(key []byte, start, stop int64, back bool, fn func(member []
 	if n-start <= min(start, zfewRanks) {
 		return tx.zfromOtherEnd(key, start, stop, n, back, fn)
 	}
-	if start > rankFar && tx.hasRanks() {
-		return tx.zfrom(key, start, stop, n, back, fn)
+	if start > rankFar && tx.zfrom(key, start, stop, n, back, fn) {
+		return nil
 	}
 	var i int64
 	return tx.ZScores(key, MinScore, MaxScore, back, func(m []byte, s Score) bool {
@@ -162,17 +162,20 @@ func (tx *Tx) ZRanks(key []byte, start, stop int64, back bool, fn func(member []
 	})
 }
 
-// zfrom is ZRanks from far inside.
-func (tx *Tx) zfrom(key []byte, start, stop, n int64, back bool, fn func(member []byte, s Score) bool) error {
+// zfrom is ZRanks from far inside. It returns false if it cannot find the start.
+func (tx *Tx) zfrom(key []byte, start, stop, n int64, back bool, fn func(member []byte, s Score) bool) bool {
 	r, err := tx.get(ZSet, key)
 	if err != nil {
-		return err
+		return false
 	}
 	at := start
 	if back {
 		at = n - 1 - start
 	}
-	from, all := Bound{Name: tx.nameAt(prefixScore, r.row, at)}, Bound{}
+	from, all := Bound{Name: tx.scoreAt(r.row, at)}, Bound{}
+	if from.Name == nil {
+		return false
+	}
 	it := tx.walkNames(collection(nil, prefixScore, r.row.id), from, all, false)
 	if back {
 		it.close()
@@ -184,7 +187,7 @@ func (tx *Tx) zfrom(key []byte, start, stop, n int64, back bool, fn func(member 
 			break
 		}
 	}
-	return nil
+	return true
 }
 
 // ZRank returns how many members come before one, in the order of score and name
