@@ -41,6 +41,7 @@ type device struct {
 
 	intake  intake      // intake is set before start.
 	stalled atomic.Bool // The window has stayed full, and no request has added to it since.
+	urgency urgency
 
 	buffers  sync.Pool
 	readers  sync.WaitGroup
@@ -100,9 +101,7 @@ func (d *device) read() {
 	defer spare.Release()
 	for idle := d.idle.Load(); idle <= minIdle || idle <= d.maxIdle && spare.TrySpare(maxMessage); idle = d.idle.Load() {
 		d.idle.Add(1)
-		if !d.stalled.Load() && !d.intake.admit(0) {
-			d.stalled.Store(true)
-		}
+		d.awaitRoom()
 		buf := d.buffers.Get().(*[]byte)
 		p := d.next(*buf)
 		last := d.idle.Add(-1) == 0

@@ -13,7 +13,7 @@ import (
 // requests then wait in the kernel, or in the relay's connection.
 //
 // A running request may depend on one that is not read yet, as when it waits for a notice. So a mount that stays full
-// reads on, one large request at a time.
+// reads on, one large request at a time. It does not wait at all while its kernel is asked to write back (throttle.go).
 
 const (
 	// windowFloor lets each mount have two of the largest requests in each window.
@@ -35,7 +35,7 @@ func newIntake(memory *budget.Pool) intake {
 }
 
 // admit counts n bytes after waiting briefly for them, and reports whether they fit.
-func (in intake) admit(n int64) bool {
+func (in intake) admit(ctx context.Context, n int64) bool {
 	if in.Try(n) {
 		return true
 	}
@@ -43,7 +43,7 @@ func (in intake) admit(n int64) bool {
 	if in.share.Overrun() {
 		patience = overrunWait
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	return in.Take(ctx, n)
 }

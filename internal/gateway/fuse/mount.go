@@ -172,10 +172,17 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 // link connects a responder to the device.
 func (m *Mount) link() link {
 	mirror := cmp.Or(m.mirror, newMirror(m.dir))
+	notify := func(message []byte) unix.Errno {
+		if dropsPages(message) {
+			defer m.dev.hurry()()
+		}
+		return m.notify(message)
+	}
 	return link{
 		reply:  m.answer,
-		notify: m.notify,
-		revoke: func(_ context.Context, message []byte) unix.Errno { return m.notify(message) },
+		notify: notify,
+		revoke: func(_ context.Context, message []byte) unix.Errno { return notify(message) },
+		drain:  func() { m.dev.drain() },
 		lock:   mirror.lockFor,
 		pause:  m.pause,
 		fail: func() {

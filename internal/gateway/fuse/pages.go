@@ -71,6 +71,9 @@ func (p *pageCache) arrived(request []byte) (answered func()) {
 // the pages that were on their way already, as after munmap(2).
 func (p *pageCache) publish(node uint64) gofuse.Status {
 	status := p.await(p.begin(node, 0))
+	if drain := p.s.link.drain; drain != nil && status.Ok() {
+		drain()
+	}
 	for write, written := range p.writebacks.Range {
 		if written == node && status.Ok() {
 			status = p.await(write.(*invalidation))

@@ -49,6 +49,8 @@ func replyError(p []byte) unix.Errno {
 
 // link is how a responder reaches its kernel: through the device, or through a relay.
 type link struct {
+	// drain, which may be nil, returns when the requests that waited for memory in the kernel have been read.
+	drain       func()
 	reply       func(head, data []byte)
 	notify      func(message []byte) unix.Errno
 	revoke      func(ctx context.Context, message []byte) unix.Errno // revoke is notify that always has the kernel's result.

@@ -200,7 +200,7 @@ func (c *remote) admit(bytes int64) {
 	if c.calls.any() {
 		c.intake.Add(bytes)
 	} else {
-		c.intake.admit(bytes)
+		c.intake.admit(context.Background(), bytes)
 	}
 }
 
