@@ -162,9 +162,14 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 	return refuseTricks(announceFencing(o, public)), refuseTricks(announceFencing(o, private))
 }
 
-// IsControl reports whether a request is a call of the control API, a health check or a request for metrics.
+// IsControl reports whether a request is for the control API, the console, a health check, metrics or a profile.
 func IsControl(r *http.Request) bool {
-	return strings.HasPrefix(r.URL.Path, "/atoll.v1.") || r.URL.Path == "/healthz" || r.URL.Path == "/metrics"
+	for _, prefix := range []string{"/atoll.v1.", "/web/", "/console/", "/debug/pprof/"} {
+		if strings.HasPrefix(r.URL.Path, prefix) {
+			return true
+		}
+	}
+	return r.URL.Path == "/" || r.URL.Path == "/healthz" || r.URL.Path == "/metrics"
 }
 
 // refuseTricks refuses addresses with "." or ".." in them: the mux would send their

@@ -240,7 +240,7 @@ func settings() []setting {
 	s, g = strs(func(c *Config) *[]string { return &c.S3Domains })
 	add("s3-domain", "", "domain under which S3 clients may address a bucket as BUCKET.DOMAIN; repeatable: the certificate carries all", s, g).list = true
 	s, g = num(func(c *Config) *int { return &c.MaxConnections }, 16, 1<<20)
-	add("max-connections", "10000", "maximum concurrent connections on each of the API, Redis, S3 and NBD ports (NBD: at most 1024)", s, g)
+	add("max-connections", "10000", "maximum concurrent connections on each of the API, Redis, S3 and NBD ports (NBD: at most 1024; API and S3: fewer if --memory is small)", s, g)
 	s, g = boolean(func(c *Config) *bool { return &c.PrivateMetrics })
 	add("private-metrics", "false", "show the metrics that name media only to administrators and viewers who log in", s, g).boolean = true
 	s, g = str(func(c *Config) *string { return &c.Join })

@@ -103,12 +103,13 @@ func httpConnOf(c net.Conn) *httpConn {
 }
 
 // limiter bounds the connections of an HTTP listener. At the limit a new connection replaces
-// the one that has been idle, or busy without authenticating, for longest. It is refused only
-// if all are busy for users.
+// the one that has been idle, or busy without authenticating or progress, for longest. It is
+// refused only if all are busy for users.
 type limiter struct {
-	max int
-	log *slog.Logger
-	mu  struct {
+	max     int
+	reserve int // WebSockets and mounts leave this many connections to short requests.
+	log     *slog.Logger
+	mu      struct {
 		sync.Mutex // The mutex also guards some fields of httpConn.
 		open       int
 		evictable  list.List // The elements are *httpConn, the oldest first.
@@ -180,6 +181,7 @@ type httpConn struct {
 
 	ofServer    bool         // The peer is another server.
 	requests    atomic.Int32 // This many of its requests count against Set.running.
+	moved       atomic.Int64 // Those requests have sent and received this many bytes.
 	limitUnsent sync.Once
 
 	// limit.mu guards these fields.
@@ -195,11 +197,25 @@ func (c *httpConn) NetConn() net.Conn { return c.Conn }
 // Read implements net.Conn.
 func (c *httpConn) Read(p []byte) (int, error) {
 	if len(c.first) == 0 {
-		return c.Conn.Read(p)
+		n, err := c.Conn.Read(p)
+		c.noteMoved(n)
+		return n, err
 	}
 	n := copy(p, c.first)
 	c.first = c.first[n:]
 	return n, nil
+}
+
+// Write implements net.Conn.
+func (c *httpConn) Write(p []byte) (n int, err error) {
+	if c.requests.Load() == 0 {
+		return c.Conn.Write(p)
+	}
+	for k := 0; n < len(p) && err == nil; n += k {
+		k, err = c.Conn.Write(p[n:min(len(p), n+maxWrite)])
+		c.noteMoved(k)
+	}
+	return n, err
 }
 
 // Close implements net.Conn.

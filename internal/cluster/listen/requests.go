@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/budget"
@@ -14,12 +15,17 @@ import (
 // a server together run only as many as its memory allows.
 
 const (
-	// For each running request maxWaiting may wait. That leaves a quarter of a port's connections for control calls.
+	// For each running request maxWaiting small ones may wait.
 	maxWaiting = 2
-	// A request with more than smallBody fills its socket's buffer, so it waits only in the first quarter of that queue.
+	// A request with more than smallBody fills its socket's buffer, so it waits in a queue of its own, which is a
+	// quarter as long. That leaves an eighth of a port's connections for control calls.
 	smallBody = 16 << 10
 	// drainTime is how long the body of a refused request is discarded. Closing with unread data could destroy the reply.
 	drainTime = time.Second
+	// A request makes progress whenever its connection has moved another progressBytes.
+	progressBytes = 64 << 10
+	// maxWrite is the size of the pieces in which a reply is written, so that a slow client is seen to make progress.
+	maxWrite = 256 << 10
 )
 
 type httpConnKey struct{}
@@ -34,14 +40,17 @@ func (l *Listener) LimitRequests(next http.Handler, exempt func(*http.Request) b
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, _ := r.Context().Value(httpConnKey{}).(*httpConn)
-		upgrade := r.Header.Get("Upgrade")
-		switches := upgrade != "" && upgrade != "h2c" // Some clients offer h2c with every request.
+		switches := l.switchesProtocol(r)
+		if c != nil && !c.ofServer && switches && l.limit.onlyReserveLeft() {
+			l.refuseRequest(w, r, "the server has no memory for more WebSockets and mounts; close some, or raise --memory")
+			return
+		}
 		if c == nil || c.ofServer || switches || exempt(r) {
 			next.ServeHTTP(w, r)
 			return
 		}
 		if !s.beginRequest(c, r) {
-			l.refuseRequest(w, r)
+			l.refuseRequest(w, r, fmt.Sprintf("the server runs %d requests, and has no memory for more; retry, or raise --memory", cap(s.running)))
 			return
 		}
 		defer func() { <-s.running }()
@@ -55,6 +64,34 @@ func (l *Listener) LimitRequests(next http.Handler, exempt func(*http.Request) b
 	})
 }
 
+// switchesProtocol reports whether a request asks for a protocol that the port has. Some clients offer others, such as
+// h2c or TLS, with every request.
+func (l *Listener) switchesProtocol(r *http.Request) bool {
+	upgrade := r.Header.Get("Upgrade")
+	return l.transport != S3 && (strings.EqualFold(upgrade, "websocket") || strings.HasPrefix(upgrade, "atoll-"))
+}
+
+// onlyReserveLeft reports whether connections that cannot be evicted have filled the port up to its reserve.
+func (l *limiter) onlyReserveLeft() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.reserve > 0 && l.mu.open-l.mu.evictable.Len() >= l.max-l.reserve
+}
+
+// noteMoved counts n bytes of a running request. Progress makes its connection the last to be evicted.
+func (c *httpConn) noteMoved(n int) {
+	if c.requests.Load() == 0 || c.moved.Add(int64(n))%progressBytes >= int64(n) {
+		return
+	}
+	l := c.limit
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.listed != nil {
+		l.mu.evictable.MoveToBack(c.listed)
+		c.listedAt = time.Now()
+	}
+}
+
 // beginRequest reports whether a request may run, and then counts it.
 func (s *Set) beginRequest(c *httpConn, r *http.Request) bool {
 	select {
@@ -63,12 +100,12 @@ func (s *Set) beginRequest(c *httpConn, r *http.Request) bool {
 	default:
 	}
 	replaces, large := s.evictStranger(), r.ContentLength < 0 || r.ContentLength > smallBody
-	places := maxWaiting * cap(s.running)
+	waiting, places := &s.waiting, maxWaiting*cap(s.running)
 	if large {
-		places /= 4
+		waiting, places = &s.waitingLarge, places/4
 	}
-	defer s.waiting.Add(-1)
-	if int(s.waiting.Add(1)) > places && !replaces {
+	defer waiting.Add(-1)
+	if int(waiting.Add(1)) > places && !replaces {
 		return false
 	}
 	if large {
@@ -87,7 +124,7 @@ func (s *Set) beginRequest(c *httpConn, r *http.Request) bool {
 	return false
 }
 
-// evictStranger closes a connection whose request has run for long without a login, and reports whether there was one.
+// evictStranger closes a connection whose request has stalled without a login, and reports whether there was one.
 // Otherwise strangers could keep users out.
 func (s *Set) evictStranger() bool {
 	s.mu.Lock()
@@ -102,8 +139,8 @@ func (s *Set) evictStranger() bool {
 	return false
 }
 
-// takeStranger stops counting a connection that has been busy without a login since before a time, and returns it.
-// The limiter may be nil.
+// takeStranger stops counting a connection that has been busy without a login or progress since before a time, and
+// returns it. The limiter may be nil.
 func (l *limiter) takeStranger(before time.Time) *httpConn {
 	if l == nil {
 		return nil
@@ -123,8 +160,8 @@ func (l *limiter) takeStranger(before time.Time) *httpConn {
 	return nil
 }
 
-func (l *Listener) refuseRequest(w http.ResponseWriter, r *http.Request) {
-	contentType, body := l.unavailable(fmt.Sprintf("the server runs %d requests, and has no memory for more; retry, or raise --memory", cap(l.set.running)))
+func (l *Listener) refuseRequest(w http.ResponseWriter, r *http.Request, message string) {
+	contentType, body := l.unavailable(message)
 	h := w.Header()
 	h.Set("Content-Type", contentType)
 	h.Set("Content-Length", fmt.Sprint(len(body)))

@@ -18,17 +18,31 @@ import (
 
 const portConnections = 20
 
-// limitedPort is an S3 port that runs few requests at a time. Those for /user and /stranger run until they are released.
+// limitedPort is a port that runs few requests at a time. Those for /user and /stranger run until they are released.
 type limitedPort struct {
 	*Listener
 	begun, release chan struct{}
 }
 
-func newLimitedPort(t *testing.T, running int, strangerTime time.Duration) limitedPort {
-	l := listener(t, S3, Policy{}, portConnections)
+func newLimitedPort(t *testing.T, transport Transport, running int, strangerTime time.Duration) limitedPort {
+	l := listener(t, transport, Policy{}, portConnections)
 	l.set.running, l.set.strangerTime = make(chan struct{}, running), strangerTime
 	p := limitedPort{l, make(chan struct{}), make(chan struct{})}
-	handler := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/download":
+			p.begun <- struct{}{}
+			<-p.release
+			_, _ = w.Write(make([]byte, 2*maxWrite))
+		case "/upload":
+			p.begun <- struct{}{}
+			_, _ = io.Copy(io.Discard, r.Body)
+		}
+		if r.URL.Path == "/download" || r.URL.Path == "/upload" {
+			p.begun <- struct{}{}
+			<-r.Context().Done()
+			return
+		}
 		if r.URL.Path == "/user" {
 			api.Authenticated(r.Context())
 		} else if r.URL.Path != "/stranger" {
@@ -59,7 +73,7 @@ func (p limitedPort) send(t *testing.T, path, headers string, bodyBytes int) net
 func (p limitedPort) waitingConns() int {
 	p.limit.mu.Lock()
 	defer p.limit.mu.Unlock()
-	return min(p.limit.mu.open-p.limit.mu.evictable.Len()-len(p.set.running), int(p.set.waiting.Load()))
+	return min(p.limit.mu.open-p.limit.mu.evictable.Len()-len(p.set.running), int(p.set.waiting.Load()+p.set.waitingLarge.Load()))
 }
 
 func wantReply(t *testing.T, c net.Conn, status int, text string) {
@@ -74,28 +88,32 @@ func wantReply(t *testing.T, c net.Conn, status int, text string) {
 }
 
 func TestRunningRequestsAreLimited(t *testing.T) {
-	p := newLimitedPort(t, 2, time.Hour)
+	p := newLimitedPort(t, S3, 2, time.Hour)
 	var admitted []net.Conn
 	for range 2 {
 		admitted = append(admitted, p.send(t, "/user", "", 0))
 		<-p.begun
 	}
 	wait := func(bodyBytes int) {
-		admitted = append(admitted, p.send(t, "/", "", bodyBytes))
+		admitted = append(admitted, p.send(t, "/object", "", bodyBytes))
 		for deadline := time.Now().Add(patience); p.waitingConns() < len(admitted)-2; time.Sleep(time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("a request of %d bytes does not wait", bodyBytes)
 			}
 		}
 	}
-	wait(smallBody + 1)
-	wantReply(t, p.send(t, "/", "Upgrade: h2c\r\n", smallBody+1), http.StatusServiceUnavailable, "<Code>SlowDown</Code>")
-	for range 3 {
+	for range 4 {
 		wait(smallBody)
 	}
-	wantReply(t, p.send(t, "/", "", 0), http.StatusServiceUnavailable, "--memory")
-	wantReply(t, p.send(t, "/atoll.v1.ClusterService/GetStatus", "", 0), http.StatusOK, "")
-	wantReply(t, p.send(t, "/", "Upgrade: websocket\r\n", 0), http.StatusOK, "")
+	wait(smallBody + 1) // Small requests take no place of an upload.
+	wantReply(t, p.send(t, "/object", "Upgrade: h2c\r\n", smallBody+1), http.StatusServiceUnavailable, "<Code>SlowDown</Code>")
+	wantReply(t, p.send(t, "/object", "", 0), http.StatusServiceUnavailable, "--memory")
+	for _, path := range []string{"/atoll.v1.ClusterService/GetStatus", "/", "/web/app.js", "/console/login", "/debug/pprof/heap"} {
+		wantReply(t, p.send(t, path, "", 0), http.StatusOK, "")
+	}
+	for _, protocol := range []string{"websocket", "atoll-mount", "TLS/1.2"} {
+		wantReply(t, p.send(t, "/webapi/", "Upgrade: "+protocol+"\r\n", 0), http.StatusServiceUnavailable, "SlowDown")
+	}
 	for range 2 * portConnections {
 		wantReply(t, p.send(t, "/healthz", "", 0), http.StatusOK, "") // Idle connections make way, and waiting ones stay.
 	}
@@ -106,10 +124,10 @@ func TestRunningRequestsAreLimited(t *testing.T) {
 }
 
 func TestStrangersKeepNobodyOut(t *testing.T) {
-	p := newLimitedPort(t, 1, 0)
+	p := newLimitedPort(t, S3, 1, 0)
 	stranger := p.send(t, "/stranger", "", 0)
 	<-p.begun
-	wantReply(t, p.send(t, "/", "", smallBody+1), http.StatusOK, "")
+	wantReply(t, p.send(t, "/object", "", smallBody+1), http.StatusOK, "")
 	wantClosed(t, stranger, "the stranger's connection")
 }
 
@@ -123,4 +141,48 @@ func TestMemoryLimitsConnections(t *testing.T) {
 	if l.limit.max != 1416 || cap(s.running) != 354 {
 		t.Errorf("%d connections and %d requests are allowed, but the manual says 1,416 and 354", l.limit.max, cap(s.running))
 	}
+	if l.limit.reserve != 88 {
+		t.Errorf("%d connections are reserved, want a sixteenth", l.limit.reserve)
+	}
+}
+
+// A stranger who transfers data is not stalled, but one who sends a trickle is.
+func TestTransfersAreNotEvicted(t *testing.T) {
+	for _, test := range []struct {
+		path    string
+		sent    int
+		evicted bool
+	}{{"/download", 0, false}, {"/upload", 2 * progressBytes, false}, {"/upload", 100, true}} {
+		p := newLimitedPort(t, S3, 1, time.Hour)
+		c := dial(t, p.Listener)
+		if _, err := fmt.Fprintf(c, "PUT %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", test.path, test.sent); err != nil {
+			t.Fatal(err)
+		}
+		<-p.begun
+		began := time.Now()
+		close(p.release)
+		go func() { _, _ = io.Copy(io.Discard, c) }()
+		if _, err := c.Write(make([]byte, test.sent)); err != nil {
+			t.Fatal(err)
+		}
+		<-p.begun
+		if evicted := p.limit.takeStranger(began) != nil; evicted != test.evicted {
+			t.Errorf("%+v: evicted is %v", test, evicted)
+		}
+	}
+}
+
+// The API's own protocols are no running requests, but they leave the reserve to the operator.
+func TestUpgradesLeaveTheReserve(t *testing.T) {
+	p := newLimitedPort(t, HTTP, 0, time.Hour)
+	p.limit.mu.Lock()
+	p.limit.reserve = portConnections - 2
+	p.limit.mu.Unlock()
+	wantReply(t, p.send(t, "/object", "Upgrade: TLS/1.2\r\n", 0), http.StatusServiceUnavailable, "requests")
+	for _, protocol := range []string{"WebSocket", "atoll-mount"} {
+		p.send(t, "/user", "Upgrade: "+protocol+"\r\n", 0)
+		<-p.begun
+	}
+	wantReply(t, p.send(t, "/object", "Upgrade: websocket\r\n", 0), http.StatusServiceUnavailable, "WebSockets")
+	wantReply(t, p.send(t, "/healthz", "", 0), http.StatusOK, "")
 }

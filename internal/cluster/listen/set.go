@@ -62,8 +62,9 @@ type Set struct {
 	conns  connTable
 
 	running      chan struct{} // This has an element for each running HTTP request. It is nil without a budget.
-	waiting      atomic.Int32  // This many requests wait for running.
-	strangerTime time.Duration // A request without a login may keep others waiting for this long.
+	waiting      atomic.Int32  // This many small requests wait for running.
+	waitingLarge atomic.Int32  // This many requests with large bodies do.
+	strangerTime time.Duration // A request without a login or progress may keep others waiting for this long.
 
 	mu struct {
 		sync.Mutex
@@ -118,8 +119,8 @@ func (s *Set) serve(socket net.Listener, t Transport, p Policy) *Listener {
 	switch {
 	case t == HTTP || t == S3:
 		l.limit = &limiter{max: s.o.MaxConnections, log: s.o.Log}
-		if s.o.Memory != nil {
-			l.limit.max = min(l.limit.max, s.o.Memory.MaxConnections())
+		if m := s.o.Memory; m != nil && m.MaxConnections() < l.limit.max {
+			l.limit.max, l.limit.reserve = m.MaxConnections(), m.MaxConnections()/16
 		}
 		h.run = func(ctx context.Context, c net.Conn) (net.Conn, error) { return s.greetHTTP(ctx, l, c) }
 	case t == TLS && p.TLS:
