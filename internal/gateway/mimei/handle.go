@@ -79,6 +79,8 @@ func (s *Service) enlist(h *handle) (old *handle, err error) {
 	switch {
 	case s.mu.closed || x.id != "" && s.mu.sessions[x.id] == nil:
 		return nil, fail(mimei.ErrSession, "the session has ended")
+	case len(s.mu.handles) >= s.maxOpen && !(x.guest && len(s.mu.ofGuests) >= maxHandles):
+		return nil, fail(mimei.ErrTooLarge, "%d handles are open, and the server has no memory for more; close some, or raise --memory", s.maxOpen)
 	case x.guest:
 		if len(s.mu.ofGuests) >= maxHandles {
 			old = takeIdle(s.mu.ofGuests, func(h *handle) int64 { return h.used.Load() })

@@ -2,7 +2,9 @@ package mimei
 
 import (
 	"context"
+	"time"
 
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/mimei"
 )
 
@@ -52,35 +54,75 @@ func (s *Service) readDir(ctx context.Context, h *handle, t tree, ino uint64, co
 		u.after = out[n-1].FName
 	}
 	if lists || len(u.list) == 0 {
-		kept := s.keepUnread(h, u.list)
-		u.complete = u.complete && kept == len(u.list)
-		u.list = append([]*mimei.FileInfo(nil), u.list[:kept]...) // The copy lets the others be freed.
+		s.keepUnread(h)
 	}
 	return out, nil
 }
 
-// keepUnread has a handle hold memory for as many of the entries as fit, in place of earlier ones, and returns that number.
-func (s *Service) keepUnread(h *handle, list []*mimei.FileInfo) (kept int) {
+// keepUnread has a handle hold memory for as many of its entries as fit, and drops the others. h.file.mu is held.
+func (s *Service) keepUnread(h *handle) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropUnread(h)
-	if s.mu.handles[h.id] != h {
-		return 0
+	free := int64(0)
+	if s.mu.handles[h.id] == h {
+		if _, need := fitting(h.file.unread.list, s.listings.Limit()); need > s.listings.Limit()-s.listings.Used() {
+			s.trimListers()
+		}
+		free = s.listings.Limit() - s.listings.Used()
 	}
-	free := s.listings.Limit() - s.listings.Used()
+	s.trimUnread(h, free)
+}
+
+// trimListers makes room for one more handle: idle handles lose their entries, and the others keep an equal part. s.mu is held.
+func (s *Service) trimListers() {
+	idleSince, busy := time.Now().Add(-budget.StallTime).UnixNano(), int64(1)
+	for h := range s.mu.listers {
+		if h.used.Load() >= idleSince {
+			busy++
+		}
+	}
+	for h := range s.mu.listers {
+		part := s.listings.Limit() / busy
+		if h.used.Load() < idleSince {
+			part = 0
+		}
+		if h.unreadBytes > part && h.file.mu.TryLock() { // Waiting would reverse the order of the locks.
+			s.trimUnread(h, part)
+			h.file.mu.Unlock()
+		}
+	}
+}
+
+// trimUnread keeps and counts the first entries of a handle that fit into limit bytes. s.mu and h.file.mu are held.
+func (s *Service) trimUnread(h *handle, limit int64) {
+	u := &h.file.unread
+	kept, bytes := fitting(u.list, limit)
+	u.complete = u.complete && kept == len(u.list)
+	u.list = append([]*mimei.FileInfo(nil), u.list[:kept]...) // The copy lets the others be freed.
+	if kept == 0 {
+		s.dropUnread(h)
+		return
+	}
+	s.listings.Add(bytes - h.unreadBytes)
+	h.unreadBytes, s.mu.listers[h] = bytes, struct{}{}
+}
+
+// fitting returns how many of the first entries fit into limit bytes, and their memory.
+func fitting(list []*mimei.FileInfo, limit int64) (n int, bytes int64) {
 	for _, e := range list {
 		size := entryBytes + int64(len(e.FName))
-		if h.unreadBytes+size > free {
+		if bytes+size > limit {
 			break
 		}
-		h.unreadBytes, kept = h.unreadBytes+size, kept+1
+		n, bytes = n+1, bytes+size
 	}
-	s.listings.Add(h.unreadBytes)
-	return kept
+	return n, bytes
 }
 
 // dropUnread gives back the memory of a handle's unread entries. s.mu is held.
 func (s *Service) dropUnread(h *handle) {
 	s.listings.Add(-h.unreadBytes)
 	h.unreadBytes = 0
+	delete(s.mu.listers, h)
 }

@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"log/slog"
+	"math"
 	"sync"
 	"time"
 
@@ -45,6 +46,8 @@ type Options struct {
 	AnonymousMemory *budget.Share
 	// ListingMemory is for the entries that MFReaddir keeps between calls. If it is nil, they have a fixed limit.
 	ListingMemory *budget.Share
+	// MaxOpen bounds all sessions, and also all handles. It should be well above what guests may have. 0 is no bound.
+	MaxOpen int
 	// AnyLocked reports whether Backend.Lock has locked a medium that is open here. If no
 	// server has the sessions then, this one takes them to recover the import. It may be nil.
 	AnyLocked func() bool
@@ -64,6 +67,7 @@ type Service struct {
 	memory    *budget.Share
 	anonymous *budget.Share
 	listings  *budget.Part
+	maxOpen   int
 	seal      cipher.AEAD // of tickets
 	system    *seat       // the database with what is known of all media
 
@@ -84,11 +88,12 @@ type Service struct {
 		sessions map[string]*session
 		byUser   map[string]map[string]*session // the same, by uid; "" has the guests
 		handles  map[string]*handle
-		ofGuests map[string]*handle // those of them that may have to make room
-		records  map[string]*record // by mid; never changed in place
-		spent    map[string]int64   // by uid: bytes written to temporary files that have a bound
-		turns    map[string]*turn   // by mid, of those that somebody wants
-		seed     []byte             // of the keys of users
+		ofGuests map[string]*handle   // those of them that may have to make room
+		listers  map[*handle]struct{} // These handles keep unread entries.
+		records  map[string]*record   // by mid; never changed in place
+		spent    map[string]int64     // by uid: bytes written to temporary files that have a bound
+		turns    map[string]*turn     // by mid, of those that somebody wants
+		seed     []byte               // of the keys of users
 
 		importing map[string]bool // by mid, of those that a running import has locked
 	}
@@ -104,6 +109,7 @@ func Open(o Options) *Service {
 	s.memory = cmp.Or(o.Memory, budget.NewShare(budget.MiMei, defaultMemory))
 	s.anonymous = cmp.Or(o.AnonymousMemory, s.memory)
 	s.listings = cmp.Or(o.ListingMemory, budget.NewCacheShare(budget.MiMeiListings, defaultMemory)).Join(nil)
+	s.maxOpen = cmp.Or(o.MaxOpen, math.MaxInt)
 	s.clock = clock.OrMachine(o.Clock)
 	s.seal = newSeal()
 	s.functions = functions(calls{s})
@@ -113,6 +119,7 @@ func Open(o Options) *Service {
 	s.mu.byUser = map[string]map[string]*session{}
 	s.mu.handles = map[string]*handle{}
 	s.mu.ofGuests = map[string]*handle{}
+	s.mu.listers = map[*handle]struct{}{}
 	s.mu.records = map[string]*record{}
 	s.mu.spent = map[string]int64{}
 	s.mu.turns = map[string]*turn{}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/cluster/auth"
@@ -45,6 +46,23 @@ func (s *Service) session(id string) (*session, error) {
 	return x, nil
 }
 
+// noteUser tells the listener if a call begins with a user's session or handle.
+func (s *Service) noteUser(ctx context.Context, args []any) {
+	if len(args) == 0 {
+		return
+	}
+	id, _ := args[0].(string)
+	s.mu.Lock()
+	x := s.mu.sessions[id]
+	if h := s.mu.handles[id]; h != nil {
+		x = h.session
+	}
+	s.mu.Unlock()
+	if x != nil && !x.guest {
+		api.Authenticated(ctx)
+	}
+}
+
 // known is session for what guests may not do.
 func (s *Service) known(id string) (*session, error) {
 	x, err := s.session(id)
@@ -70,9 +88,9 @@ func (s *Service) begin(x *session) (*mimei.LoginReply, error) {
 	s.mu.Lock()
 	if own := s.mu.byUser[x.uid]; len(own) >= maxOwn {
 		old = takeIdle(own, func(x *session) int64 { return x.used.Load() })
-	} else if len(s.mu.sessions) >= maxSessions {
+	} else if limit := min(maxSessions, s.maxOpen); len(s.mu.sessions) >= limit {
 		s.mu.Unlock()
-		return nil, fail(mimei.ErrTooLarge, "%d sessions are open already; log out, or wait", maxSessions)
+		return nil, fail(mimei.ErrTooLarge, "%d sessions are open already; log out, or wait", limit)
 	} else if own == nil {
 		s.mu.byUser[x.uid] = map[string]*session{}
 	}

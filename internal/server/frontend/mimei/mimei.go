@@ -64,6 +64,9 @@ func New(cfg Config) *Frontend { return &Frontend{cfg: cfg} }
 func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	o := mimei.Options{Backend: NewBackend(env), Memory: env.Memory.Share(budget.MiMei), AnonymousMemory: env.Memory.Share(budget.MiMeiAnonymous), Log: env.Log}
 	o.ListingMemory = env.Memory.Share(budget.MiMeiListings)
+	if env.Memory != nil {
+		o.MaxOpen = 16 * env.Memory.MaxConnections() // Sixteen sessions and handles take far less memory than a connection.
+	}
 	o.Clock = env.Catalog.Clock()
 	if env.Gateway {
 		o.AnyLocked = env.Media.AnyImportLocked
