@@ -68,12 +68,13 @@ func answer(ctx context.Context, req connect.AnyRequest, next connect.UnaryFunc)
 }
 
 // List returns the result of build, which also returns its encoded size, and may run twice. It fails with ErrBusy if the
-// memory does not become free. Outside a request of Listings.Handler, it only calls build.
+// memory does not become free. Outside a request of Listings.Handler, it only calls build. A forwarded call
+// counts but never waits, since the server that has sent it may hold memory meanwhile (budget, B3).
 func List[T any](ctx context.Context, call string, build func() (T, int, error)) (none T, _ error) {
 	r, limited := ctx.Value(replyKey{}).(*reply)
-	for again := false; ; again = true {
+	for mayWait := !Forwarded(ctx); ; mayWait = false {
 		done := func() {}
-		if limited && !again {
+		if limited && mayWait {
 			var err error
 			if done, err = r.listings.begin(ctx, call); err != nil {
 				return none, err
@@ -85,7 +86,7 @@ func List[T any](ctx context.Context, call string, build func() (T, int, error))
 		if err != nil || !limited || size <= smallListing {
 			return list, err
 		}
-		if again || r.claim.Try(bytes) {
+		if !mayWait || r.claim.Try(bytes) {
 			r.claim.Set(bytes)
 			// A client that does not read must not keep the memory. Only writers in tests have no deadlines.
 			_ = http.NewResponseController(r.writer).SetWriteDeadline(time.Now().Add(budget.StallTime * time.Duration(2+bytes/budget.StallBytes)))

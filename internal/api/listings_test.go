@@ -57,6 +57,22 @@ func TestListingsShareMemory(t *testing.T) {
 	}
 }
 
+// The server that has forwarded a listing may hold memory for it, so the listing must not wait for any.
+func TestForwardedListingsNeverWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 20
+		share := budget.NewShare(budget.HTTP, size)
+		other := share.Claim()
+		other.Set(2 * size)
+		NewListings(share).Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			_, err := List(Forwarding(r.Context()), "versions", func() (string, int, error) { return "list", size, nil })
+			if err != nil || share.Used() != (2+listingFactor)*size {
+				t.Errorf("%d bytes are claimed: %v", share.Used(), err)
+			}
+		})).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil))
+	})
+}
+
 // Listings that wait for a server that is down delay others of their call only briefly.
 func TestHungListingsMakeWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -19,8 +19,8 @@
 //	    any size can finish, and requests that hold a part of what they need cannot deadlock.
 //	B2  A request waits for one share only, and holds no lock or turn of a medium meanwhile.
 //	    The layers below gateways never wait for another's memory. So what was admitted can finish.
-//	B3  Requests that another server forwards have shares of their own. Otherwise two servers
-//	    could fill their shares with requests that wait for each other.
+//	B3  Requests that another server forwards have shares of their own, or never wait. Otherwise two
+//	    servers could fill their shares with requests that wait for each other.
 //	B4  Small requests are not counted and never wait behind large ones. Each gateway states
 //	    how much a connection may use in this way.
 //
