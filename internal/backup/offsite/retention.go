@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -30,9 +31,10 @@ type retentionPass struct {
 	// partSize replaces retentionPart unless it is 0.
 	partSize int
 
-	groups  groupSummary
-	unknown []history       // These media may have damage that the pass does not know.
-	damaged map[string]bool // damaged has the IDs of the copies in which the pass has found damage.
+	policies map[string]policy // The groups were counted under these.
+	groups   groupSummary
+	unknown  []history       // These media may have damage that the pass does not know.
+	damaged  map[string]bool // damaged has the IDs of the copies in which the pass has found damage.
 
 	before  *catalog.State   // before precedes the listing, which lacks the notes that were stored later.
 	deleted []string         // deleted has the labels of the copies that the pass has deleted.
@@ -58,6 +60,7 @@ func (p *retentionPass) thinAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	p.policies = policiesOf(p.cat.State(), p.job.Remote)
 	var list Listing
 	for _, read := range parts {
 		if list, err = read(ctx); err != nil {
@@ -65,28 +68,28 @@ func (p *retentionPass) thinAll(ctx context.Context) error {
 		}
 		p.unknown = append(p.unknown, filter(list.media, func(h history) bool { return !p.learnDamage(ctx, h) })...)
 		p.markDamage(list)
-		p.groups.add(list.readAt(p.cat.Clock().Read()), policiesOf(p.cat.State(), p.job.Remote))
+		p.groups.add(list.readAt(p.cat.Clock().Read()), p.policies)
 	}
 	var thinned []history // Each has one expired copy.
 	for _, read := range parts {
 		if len(parts) > 1 {
 			if list, err = read(ctx); err != nil {
-				return err
+				break
 			}
 			p.markDamage(list)
 		}
-		old, err := p.expiredBySource(ctx, list)
-		if err == nil {
-			err = p.forEach(ctx, old, p.thin)
-		}
-		if err != nil {
-			return err
+		var old []history
+		if old, err = p.expiredBySource(ctx, list); err != nil {
+			break
 		}
 		for _, h := range old {
 			thinned = append(thinned, history{source: h.source, copies: []Copy{h.copies[0]}})
 		}
+		if err = p.forEach(ctx, old, p.thin); err != nil {
+			return err // The store cannot be reached.
+		}
 	}
-	return p.forEach(ctx, thinned, p.prune)
+	return cmp.Or(err, p.forEach(ctx, thinned, p.prune))
 }
 
 // forEach runs a step for the copies of each medium. It ends only if the store cannot be reached.
@@ -134,7 +137,9 @@ func (p *retentionPass) recordOf(h history) (atoll.MediumID, catalog.RemoteCopy)
 // expiredBySource returns the media with only those copies that neither retention, unnoted damage nor a restore keeps.
 func (p *retentionPass) expiredBySource(ctx context.Context, list Listing) (media []history, _ error) {
 	now := p.cat.Clock().Read()
-	old, err := list.readAt(now).expiredAmong(p.groups, policiesOf(p.cat.State(), p.job.Remote))
+	unchanged := policiesOf(p.cat.State(), p.job.Remote)
+	maps.DeleteFunc(unchanged, func(source string, current policy) bool { return current != p.policies[source] })
+	old, err := list.readAt(now).expiredAmong(p.groups, unchanged)
 	if err != nil {
 		return nil, err
 	}

@@ -26,6 +26,15 @@ type fillable struct {
 	objstore.Store
 	full bool
 	last sync.Map
+
+	onGet func(name string) // onGet precedes each read unless it is nil.
+}
+
+func (s *fillable) Get(ctx context.Context, name string, off int64, p []byte) (int, int64, error) {
+	if s.onGet != nil {
+		s.onGet(name)
+	}
+	return s.Store.Get(ctx, name, off, p)
 }
 
 func (s *fillable) Put(ctx context.Context, name string, data []byte) error {
@@ -185,6 +194,37 @@ func TestRetentionInParts(t *testing.T) {
 	v.ok(nil, v.retain("a", true, "a@2 a@3 b@2 b@3 c@2"))
 	v.add(4, "a", "b", "c")
 	v.ok(nil, v.retain("a", true, "a@4 b@4 c@4"))
+}
+
+// A retention that resumes after the groups were counted waits for the next pass, which knows the group of c's only copy.
+func TestRetentionResumedDuringAPass(t *testing.T) {
+	v := newVault(t, "a", "b", "c")
+	v.partSize = 1
+	for i := range uint64(4) {
+		v.add(i+1, "a", "b", "c")
+	}
+	list, err := v.store.Listing(t.Context(), "")
+	v.ok(nil, err)
+	for _, c := range list.Copies() {
+		if strings.Contains("b@1 c@2 c@3 c@4", labels([]Copy{c})) {
+			v.ok(nil, v.store.Forget(t.Context(), c.ID))
+		}
+	}
+	schedule := func(on bool) {
+		for _, rec := range v.media {
+			v.ok(v.cat.UpdateRemoteCopy(t.Context(), rec, "vault", func(c *catalog.RemoteCopy) { c.Scheduled, c.Keep = on, "daily=1" }))
+		}
+	}
+	schedule(false)
+	var read sync.Map
+	resume := sync.OnceFunc(func() { schedule(true) })
+	v.objects.onGet = func(name string) {
+		if _, again := read.LoadOrStore(name, true); again {
+			resume()
+		}
+	}
+	v.ok(nil, v.retain("", true, "a@1 a@2 a@3 a@4 b@2 b@3 b@4 c@1"))
+	v.ok(nil, v.retain("", true, "a@1 a@3 a@4 b@3 b@4 c@1"))
 }
 
 func TestRetentionPassesDamagedMedia(t *testing.T) {
