@@ -177,18 +177,21 @@ func (b *Browser) open(e *entry, remote catalog.Remote, name atoll.CopyName, kin
 
 // takeSlot admits one more open copy. At the limit, it closes those that no client has.
 func (b *Browser) takeSlot(ctx context.Context) error {
-	if len(b.slots) == cap(b.slots) {
-		b.evict(time.Now().Add(keepOpen))
-	}
 	ctx, cancel := context.WithTimeout(ctx, closeWait)
 	defer cancel()
-	select {
-	case b.slots <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return api.WithHint(fmt.Errorf("this server has memory for %d open copies, and clients use them all: %w", cap(b.slots), atoll.ErrUnavailable),
-			"close another copy, or raise --memory")
+	for ctx.Err() == nil {
+		if len(b.slots) == cap(b.slots) {
+			b.evict(time.Now().Add(keepOpen))
+		}
+		select {
+		case b.slots <- struct{}{}:
+			return nil
+		case <-time.After(closeWait / 50): // Copies that were being opened may be idle by now.
+		case <-ctx.Done():
+		}
 	}
+	return api.WithHint(fmt.Errorf("this server has memory for %d open copies, and clients use them all: %w", cap(b.slots), atoll.ErrUnavailable),
+		"close another copy, or raise --memory")
 }
 
 func (b *Browser) enter(key nameKey) (*entry, error) {
