@@ -1,6 +1,7 @@
 package offsite_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -163,6 +164,84 @@ func changeDuringSnapshot(t *testing.T, changes int, split bool) {
 		group := mediaset.CopyGroup(s.cat.State().Cluster, "all", len(media), versions)
 		if events := s.splitEvents(); group.ID == "" || (len(events) > 0) != split {
 			t.Errorf("group %+v, events %q", group, events)
+		}
+	})
+}
+
+// snapshot takes versions of media as a rule does.
+func (s *site) snapshot(ctx context.Context, names []string) ([]*atollv1.Version, []error) {
+	var media []catalog.Medium
+	for _, name := range names {
+		media = append(media, s.record(name))
+	}
+	return s.Control().(offsite.Control).SnapshotAvailable(ctx, media, "for a test", nil)
+}
+
+// If one of the two media in use takes no version, the others still form a group.
+func TestLargeSnapshotWithFailingMedium(t *testing.T) {
+	withSmallSite(t, 20, func(t *testing.T, s *site, names []string) {
+		for _, name := range names[:2] {
+			_, release := clienttest.Hold(t, s, name)
+			defer release()
+		}
+		media := []catalog.Medium{s.record(names[0])}
+		media[0].Name = "gone"
+		for _, name := range names[1:] {
+			media = append(media, s.record(name))
+		}
+		versions, errs := s.Control().(offsite.Control).SnapshotAvailable(t.Context(), media, "for a test", nil)
+		s.ok(nil, errors.Join(errs[1:]...))
+		group := mediaset.CopyGroup(s.cat.State().Cluster, "all", len(media), versions)
+		if events := s.splitEvents(); errs[0] == nil || group.ID == "" || len(events) > 0 {
+			t.Errorf("group %+v, events %q, error %v", group, events, errs[0])
+		}
+	})
+}
+
+// A snapshot that fails as a whole leaves no versions.
+func TestCancelledLargeSnapshot(t *testing.T) {
+	withSmallSite(t, 20, func(t *testing.T, s *site, names []string) {
+		resume := s.Media().DelayOpening(s.record(names[len(names)-1]).ID)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		_, errs := s.snapshot(ctx, names)
+		resume()
+		for i, name := range names {
+			list, err := s.api.Versions.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: name})
+			if errs[i] == nil || err != nil || len(list.Versions) > 0 {
+				t.Fatalf("after %v, %s has %v: %v", errs[i], name, list, err)
+			}
+		}
+	})
+}
+
+// Neither the snapshot of a rule nor the deletion of its old versions makes another rule take versions again.
+func TestLargeRulesDueTogether(t *testing.T) {
+	if !virtualtest.Available() {
+		t.Skip("the rules are timed by the virtual clock")
+	}
+	withSmallSite(t, 20, func(t *testing.T, s *site, names []string) {
+		begun := time.Now()
+		s.ok(s.api.Remotes.SetRemoteRule(t.Context(), &atollv1.SetRemoteRuleRequest{Name: "all", Remote: "vault", All: true, Keep: "daily=2"}))
+		s.awaitRun(begun)
+
+		// Each snapshot waits for its last medium. The second thus begins during the first, and outlasts its copies.
+		s.create("wait", 8192)
+		s.create("other", 8192)
+		s.ok(s.api.Remotes.SetRemoteRule(t.Context(), &atollv1.SetRemoteRuleRequest{Name: "all", Remote: "vault", All: true, Exclude: []string{"other"}, Keep: "daily=2"}))
+		first, second := s.Media().DelayOpening(s.record("wait").ID), s.Media().DelayOpening(s.record("other").ID)
+		s.ok(s.api.Remotes.UpdateRemoteRule(t.Context(), &atollv1.UpdateRemoteRuleRequest{Name: "all", Run: true}))
+		time.Sleep(3 * time.Second)
+		time.AfterFunc(3*time.Second, first)
+		time.AfterFunc(15*time.Second, second)
+		versions, errs := s.snapshot(t.Context(), append(names, "other"))
+		s.ok(nil, errors.Join(errs...))
+		clienttest.Eventually(t, "the rule's copies", func() bool { return len(s.cat.State().RemoteJobs) == 0 })
+		for _, v := range versions[:len(names)] {
+			list, err := s.api.Versions.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: v.Medium})
+			if v.Number != 3 || len(list.GetVersions()) != 2 || list.Versions[0].Number != 2 {
+				t.Fatalf("%s has got version %d, and keeps %v: %v", v.Medium, v.Number, list, err)
+			}
 		}
 	})
 }

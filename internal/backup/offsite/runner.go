@@ -44,6 +44,8 @@ const (
 // Control is the part of the control API that jobs use.
 type Control interface {
 	SnapshotAvailable(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error)
+	// AwaitLargeSnapshots returns when ctx ends, or the snapshots that this server has begun of more media than it keeps open.
+	AwaitLargeSnapshots(ctx context.Context)
 	ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error)
 	DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error)
 	DeleteVolume(context.Context, *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error)

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -106,6 +108,7 @@ type Backend struct {
 	judge        atomic.Pointer[controller.MediaJudge] // See mediaJudge.
 	versionBytes versionBytes
 	freezes      freezeSet
+	largeTurn    *semaphore.Weighted // snapshotMany holds it.
 }
 
 var _ api.DemoBackend = (*Backend)(nil)
@@ -115,6 +118,7 @@ func New(o Options) *Backend {
 	return &Backend{
 		opts: o, cat: o.Catalog, volumes: o.Media, router: o.Router, disks: o.Disks, monitor: o.Health, logins: o.Auth,
 		rpcs: newRPCTable(allRPCs()), tasks: newTaskSet(), groups: newGroupSet(), session: o.Session, note: o.Note, stopping: o.Stopping, wg: o.Group, log: o.Log,
+		largeTurn: semaphore.NewWeighted(1),
 	}
 }
 

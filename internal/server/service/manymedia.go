@@ -41,49 +41,66 @@ type largeSnapshot struct {
 	replaced []*atollv1.Version // Newer versions have taken the place of these.
 }
 
-// snapshotMany is SnapshotAvailable for any number of media. It records an event if the instants differ.
+// snapshotMany is SnapshotAvailable for any number of media. It records an event if the instants differ. Calls take
+// turns, since each would open the media of the others.
 func (b *Backend) snapshotMany(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error) {
-	s := &largeSnapshot{b: b, media: media, memo: memo, props: props, group: mediaset.NewID()}
+	s := &largeSnapshot{b: b, media: media, memo: memo, props: map[string]string{}, group: mediaset.NewID()}
 	s.versions, s.errs, s.epochs = make([]*atollv1.Version, len(media)), make([]error, len(media)), make([]atoll.Epoch, len(media))
+	maps.Copy(s.props, props)
+	s.props[propGroup] = s.group // Versions that are taken together get another group.
+	if err := b.largeTurn.Acquire(ctx, 1); err != nil {
+		return s.versions, slices.Repeat([]error{fmt.Errorf("wait for another snapshot of many media: %w", err)}, len(media))
+	}
+	defer b.largeTurn.Release(1)
 	changed, err := s.attempt(ctx)
 	for n := 1; n < maxInstants && err == nil && len(changed) > 0; n++ {
 		changed, err = s.attempt(ctx)
 	}
-	if err != nil {
+	if err == nil { // A medium that has closed just before the last instant may have no version yet.
+		s.takeEach(ctx, slices.DeleteFunc(slices.Clone(changed), func(i int) bool { return s.versions[i] != nil }))
+	}
+	if err = cmp.Or(err, ctx.Err()); err != nil {
 		for i := range media {
 			s.replace(i)
-			s.versions[i], s.errs[i] = nil, cmp.Or(s.errs[i], err)
+			s.errs[i] = cmp.Or(s.errs[i], err)
 		}
 	} else if len(changed) > 0 {
 		b.note(ctx, catalog.Event{Kind: "remote", Level: "warn", Object: media[changed[0]].Name, Text: fmt.Sprintf(
-			"snapshot %s split: %d of its %d media, such as this one, were opened while it was taken, and show an earlier instant than the others",
+			"snapshot %s split: %d of its %d media, such as this one, were in use while it was taken, and show another instant than the others",
 			memo, len(changed), len(media))})
 	}
-	s.deleteReplaced(ctx)
+	b.unmakeMany(ctx, s.replaced)
 	return s.versions, s.errs
 }
 
-// attempt gives each medium a version or an error. It returns the media whose versions may be of another instant.
+// AwaitLargeSnapshots implements offsite.Control.
+func (b *Backend) AwaitLargeSnapshots(ctx context.Context) {
+	if b.largeTurn.Acquire(ctx, 1) == nil {
+		b.largeTurn.Release(1)
+	}
+}
+
+// attempt takes versions for one instant. It returns the media that have none yet, or perhaps one of another instant.
 func (s *largeSnapshot) attempt(ctx context.Context) (changed []int, err error) {
-	var together []int
-	for range 2 { // Clients open media during the first pass, which can be long.
-		open, closed, err := s.outdated(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if len(closed) <= s.b.volumes.MaxVisited() {
-			together = append(open, closed...)
-			break
-		}
-		together = append(open, s.takeEach(ctx, closed)...)
+	together, closed, err := s.outdated(ctx)
+	// Clients open and close media during the first pass, which can be long.
+	for pass := 0; pass < 2 && err == nil && len(closed) > s.b.volumes.MaxVisited(); pass++ {
+		s.takeEach(ctx, closed)
+		together, closed, err = s.outdated(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(closed) <= s.b.volumes.MaxVisited() {
+		together = append(together, closed...)
 	}
 	slices.Sort(together)
-	s.takeTogether(ctx, together)
+	apart := s.takeTogether(ctx, together)
 	open, closed, err := s.outdated(ctx)
-	return slices.DeleteFunc(append(open, closed...), func(i int) bool {
+	return append(apart, slices.DeleteFunc(append(open, closed...), func(i int) bool {
 		_, found := slices.BinarySearch(together, i)
 		return found
-	}), err
+	})...), err
 }
 
 // outdated returns the indexes of the media that have not failed, and may differ from their versions or have none.
@@ -110,24 +127,22 @@ func (s *largeSnapshot) outdated(ctx context.Context) (open, closed []int, err e
 	return open, closed, nil
 }
 
-// takeEach makes versions of closed media, a few at a time. It returns those that have turned out to be in use.
-func (s *largeSnapshot) takeEach(ctx context.Context, closed []int) (inUse []int) {
+// takeEach gives closed media a version or an error, a few at a time.
+func (s *largeSnapshot) takeEach(ctx context.Context, closed []int) {
 	var taking errgroup.Group
 	taking.SetLimit(parallelClosed)
 	for _, i := range closed {
 		s.replace(i)
 		taking.Go(func() error {
 			s.versions[i], s.epochs[i], s.errs[i] = s.takeClosed(ctx, s.media[i])
+			if errors.Is(s.errs[i], mediaset.ErrMoved) { // Another server has opened the medium.
+				versions, errs := s.b.snapshotOpen(ctx, s.media[i:i+1], s.memo, s.props)
+				s.versions[i], s.errs[i] = versions[0], errs[0]
+			}
 			return nil
 		})
 	}
 	_ = taking.Wait() // The goroutines return no errors.
-	for _, i := range closed {
-		if errors.Is(s.errs[i], mediaset.ErrMoved) || s.errs[i] == nil && s.epochs[i] == 0 {
-			inUse, s.errs[i] = append(inUse, i), nil
-		}
-	}
-	return inUse
 }
 
 func (s *largeSnapshot) takeClosed(ctx context.Context, rec catalog.Medium) (*atollv1.Version, atoll.Epoch, error) {
@@ -149,35 +164,51 @@ func (s *largeSnapshot) takeClosed(ctx context.Context, rec catalog.Medium) (*at
 	return made.Versions[0], epoch, nil
 }
 
-func (s *largeSnapshot) takeTogether(ctx context.Context, together []int) {
+// takeTogether gives media a version or an error. It returns those that have versions, if their instants differ.
+func (s *largeSnapshot) takeTogether(ctx context.Context, together []int) (apart []int) {
 	var media []catalog.Medium
 	for _, i := range together {
 		s.replace(i)
 		media = append(media, s.media[i])
 	}
-	props := map[string]string{}
-	maps.Copy(props, s.props)
-	if len(media) == 1 && len(s.media) > 1 {
-		props[propGroup] = s.group
-	}
-	versions, errs := s.b.snapshotOpen(ctx, media, s.memo, props)
+	versions, errs := s.b.snapshotOpen(ctx, media, s.memo, s.props)
 	for k, i := range together {
 		s.versions[i], s.epochs[i], s.errs[i] = versions[k], 0, errs[k]
+		if versions[k].GetGroup() == s.group {
+			apart = append(apart, i)
+		}
 	}
+	if len(apart) < 2 {
+		return nil
+	}
+	return apart
 }
 
 // replace notes that a medium's version, if it has one, is no longer needed.
 func (s *largeSnapshot) replace(i int) {
 	if s.versions[i] != nil {
-		s.replaced = append(s.replaced, s.versions[i])
+		s.replaced, s.versions[i] = append(s.replaced, s.versions[i]), nil
 	}
 }
 
-// deleteReplaced may fail. A leftover is deleted later, like the other versions with these properties.
-func (s *largeSnapshot) deleteReplaced(ctx context.Context) {
-	for part := range slices.Chunk(s.replaced, parallelClosed) {
-		_ = s.b.unmake(ctx, slices.DeleteFunc(part, func(v *atollv1.Version) bool {
-			rec, err := s.b.cat.MediumByName(ctx, v.Medium)
+// unmakeMany deletes versions of any number of media, also after ctx has ended, until the server stops. It ignores nil
+// versions. A leftover is deleted later, like the other versions with these properties.
+func (b *Backend) unmakeMany(ctx context.Context, versions []*atollv1.Version) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), mediaset.SnapshotLimit(len(versions)))
+	defer cancel()
+	go func() {
+		select {
+		case <-b.stopping:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	for part := range slices.Chunk(versions, parallelClosed) {
+		_ = b.unmake(ctx, slices.DeleteFunc(part, func(v *atollv1.Version) bool {
+			if v == nil || ctx.Err() != nil {
+				return true
+			}
+			rec, err := b.cat.MediumByName(ctx, v.Medium)
 			return err != nil || rec.ID.String() != v.MediumId // Another medium may have taken the name.
 		}))
 	}

@@ -59,7 +59,11 @@ func (b *Backend) snapshotForRemote(ctx context.Context, media []catalog.Medium,
 		return b.snapshot(ctx, media, memo, props)
 	}
 	versions, errs := b.snapshotMany(ctx, media, memo, props)
-	return versions, cmp.Or(errs...)
+	if err := cmp.Or(errs...); err != nil {
+		b.unmakeMany(ctx, versions)
+		return nil, err
+	}
+	return versions, nil
 }
 
 // joinSeries marks the copies by command of media that have a rule or a remote schedule, so that a
