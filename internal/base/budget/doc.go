@@ -20,8 +20,8 @@
 //	B2  A request waits for one share only, and holds no lock or turn of a medium meanwhile.
 //	    The layers below gateways never wait for another's memory, except that compactions of
 //	    indexes take turns of bounded length. So what was admitted can finish.
-//	B3  Requests that another server forwards have shares of their own. Otherwise two servers
-//	    could fill their shares with requests that wait for each other.
+//	B3  Requests that another server forwards have shares of their own, or never wait. Otherwise two
+//	    servers could fill their shares with requests that wait for each other.
 //	B4  Small requests are not counted and never wait behind large ones. Each gateway states
 //	    how much a connection may use in this way.
 //	B5  A request that waits in a Window waits only for earlier ones of that window. So a mount
