@@ -220,7 +220,7 @@ func (v *Volume) checkOnce(ctx context.Context, exclusive bool) error {
 	if err := v.check("check", 0, 0, false); err != nil {
 		return err
 	}
-	claim, err := v.ClaimForCheck(ctx, checkBytes)
+	claim, err := v.ClaimForCheck(ctx, checkBytes+v.expectedBitmaps()*bitmapBytes)
 	if err != nil {
 		return err
 	}
@@ -255,6 +255,8 @@ type checker struct {
 	found  ledger // found counts the referenced blocks.
 	used   map[atoll.Ordinal]*bitmap
 	mapped map[uint64]int64 // pages by version; 0 is the present state
+
+	ledgerBytes int64 // ledgerBytes is the part of memory for found and counts.
 
 	// These fields are the state of the volume at the checkpoint.
 	state     medium.State
@@ -296,7 +298,8 @@ func (c *checker) begin(ctx context.Context) error {
 		if s, ok := v.store.(counted); ok {
 			c.counts, c.liveBytes = newLedger(), s.LiveBytes()
 			s.EachLive(c.counts.blocks)
-			c.memory.Set(c.memory.Held() + 2*c.counts.bytes()) // found will be as large.
+			c.ledgerBytes = 2 * c.counts.bytes() // found will be as large.
+			c.memory.Set(c.memory.Held() + c.ledgerBytes)
 		}
 	}
 	c.state, c.size = v.store.State(), v.size.Load()
@@ -393,11 +396,21 @@ func (c *checker) step(ctx context.Context) error {
 }
 
 // bitmap has a bit for each block of a segment.
-type bitmap [atoll.MaxSegmentBlocks / 64]uint64
+type bitmap [bitmapBytes / 8]uint64
 
-// maxBitmaps is in how many segments a check looks for blocks that are used twice, if the budget has 64 MiB to spare.
+const bitmapBytes = atoll.MaxSegmentBlocks / 8
+
+// maxBitmaps is in how many segments a check looks for blocks that are used twice: 64 MiB.
 // An aged volume has millions. In the others it only counts; a read would still refuse such a block for its check bits.
 const maxBitmaps = 8192
+
+// expectedBitmaps returns how many bitmaps a check claims before it begins. It counts any further ones without waiting.
+func (v *Volume) expectedBitmaps() (n int64) {
+	if s, ok := v.store.(counted); ok {
+		s.EachLive(func(atoll.Ordinal, int) { n++ })
+	}
+	return min(n, maxBitmaps)
+}
 
 func newChecker(v *Volume, memory *budget.Claim) *checker {
 	return &checker{v: v, memory: memory, used: make(map[atoll.Ordinal]*bitmap), mapped: make(map[uint64]int64)}
@@ -411,9 +424,10 @@ func (c *checker) use(loc atoll.Location, n int, what string, idx uint64) error 
 	}
 	o := loc.Ordinal()
 	used := c.used[o]
-	if c.found.count(o) == 0 && len(c.used) < maxBitmaps && c.memory.TrySpare(c.memory.Held()+atoll.MaxSegmentBlocks/8) {
+	if c.found.count(o) == 0 && len(c.used) < maxBitmaps {
 		used = new(bitmap)
 		c.used[o] = used
+		c.memory.Set(max(c.memory.Held(), checkBytes+c.ledgerBytes+int64(len(c.used))*bitmapBytes))
 	}
 	c.found.blocks(o, n)
 	for b := int(loc.Block()); n > 0; b, n = b+1, n-1 {

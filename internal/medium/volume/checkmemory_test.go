@@ -27,3 +27,14 @@ func TestCheckOfManySegmentsStaysSmall(t *testing.T) {
 		t.Errorf("a block is used twice: %v", err)
 	}
 }
+
+func TestCheckFindsSharedBlockUnderLoad(t *testing.T) {
+	share := budget.New(budget.MinMemory).Share(budget.Checks)
+	others, own := share.Claim(), share.Claim()
+	others.Set(share.Limit())
+	c, loc := newChecker(&Volume{base: 1}, &own), atoll.MakeLocation(1, 7, 0)
+	no(t, c.use(loc, 1, "page", 0))
+	if err := c.use(loc, 1, "page", 1); !errors.Is(err, atoll.ErrCorrupt) || own.Held() != checkBytes+bitmapBytes {
+		t.Errorf("a block is used twice, and the check has claimed %d bytes: %v", own.Held(), err)
+	}
+}

@@ -78,8 +78,9 @@ func TestCheckpointsPassLongCheck(t *testing.T) {
 			no(t, <-checked)
 			overwrite()
 			time.Sleep(2 * reapRest)
-			if _, kept := m.LiveBlocks(mapSegment); kept || !v.gone(1) || store.attempts.Load() != wantAttempts {
-				t.Errorf("after %d attempts, the old map is kept: %t; the deleted version is gone: %t", store.attempts.Load(), kept, v.gone(1))
+			attempts := store.attempts.Load() / 2 // Each lists the segments for its claim, and again for their counts.
+			if _, kept := m.LiveBlocks(mapSegment); kept || !v.gone(1) || attempts != wantAttempts {
+				t.Errorf("after %d attempts, the old map is kept: %t; the deleted version is gone: %t", attempts, kept, v.gone(1))
 			}
 		})
 	}
