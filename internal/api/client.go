@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -47,6 +48,7 @@ type Client struct {
 	base     string
 	cred     Credential
 	tls      *tls.Config // nil for none
+	direct   bool        // No proxy can be between the client and its servers.
 
 	servers []failover.Address // servers are the addresses that the caller gave.
 	// Only NewClusterClient sets the next two.
@@ -128,6 +130,7 @@ func newClient(tr http.RoundTripper, servers []failover.Address, cred Credential
 		Demo:     atollv1connect.NewDemoServiceClient(hc, base, opts...),
 		http:     hc, base: base, cred: cred, servers: servers, tls: tlsConf, opts: opts, invoked: new(sync.Map),
 		fencing: new(atomic.Bool),
+		direct:  !slices.ContainsFunc(servers, func(a failover.Address) bool { return a.Socket == "" }),
 	}
 	return c
 }
@@ -219,7 +222,7 @@ type clientInterceptor struct {
 
 func (i clientInterceptor) header(ctx context.Context, h http.Header) {
 	i.cred.set(h)
-	askForProgress(ctx, h)
+	i.c.askForProgress(ctx, h)
 	if Forwarded(ctx) {
 		markForwarded(ctx, h)
 	}

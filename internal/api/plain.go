@@ -97,7 +97,7 @@ func (c *Client) Do(ctx context.Context, method, address string, h http.Header, 
 	}
 	c.cred.set(req.Header)
 	if body == nil {
-		askForProgress(ctx, req.Header)
+		c.askForProgress(ctx, req.Header)
 	}
 	if Forwarded(ctx) {
 		markForwarded(ctx, req.Header)
@@ -224,5 +224,6 @@ func (c *Client) ProxyOr(w http.ResponseWriter, r *http.Request, fail func(error
 		},
 		ErrorLog: log.New(io.Discard, "", 0), // the client is told
 	}
+	defer proxyProgress(r.Context())()
 	p.ServeHTTP(w, r)
 }

@@ -7,11 +7,15 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/textproto"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/api/failover"
 	"github.com/atollstore/atoll/internal/base/progress"
 )
 
@@ -24,13 +28,21 @@ const (
 	// reportEvery is the interval between reports. It shrinks to minReportEvery for clients with short timeouts.
 	reportEvery    = time.Second
 	minReportEvery = 10 * time.Millisecond
-	// reportWriteLimit bounds the write of a report within a list of JSON lines.
+	// reportWriteLimit bounds the write of a report.
 	reportWriteLimit = time.Minute
 )
 
-// askForProgress sets the header of a request whose context has a meter.
-func askForProgress(ctx context.Context, h http.Header) {
-	if progress.From(ctx) != nil {
+// AssumeClusterTLS tells the client that its TLS configuration accepts only members of a cluster, which rules out a
+// proxy. Call it before the first request.
+func (c *Client) AssumeClusterTLS() {
+	c.direct = !slices.ContainsFunc(c.servers, func(a failover.Address) bool { return a.Socket == "" && !strings.HasPrefix(a.URL, "https://") })
+}
+
+// askForProgress sets the header of a request whose context has a meter, unless a proxy may be on the way. Some take an
+// interim response for the final one, and add no header by which the server could tell.
+func (c *Client) askForProgress(ctx context.Context, h http.Header) {
+	if meter := progress.From(ctx); meter != nil && c.direct {
+		meter.Delegate()
 		h.Set(headerProgress, strconv.FormatInt(progress.Timeout(ctx).Milliseconds(), 10))
 	}
 }
@@ -66,8 +78,7 @@ func reportInterval(h http.Header) time.Duration {
 	return reportEvery
 }
 
-// reportProgress sends reports to the clients that ask for them. It sends none through a proxy, since some take an
-// interim response for the final one.
+// reportProgress sends reports to the clients that ask for them. It sends none through a proxy that identifies itself.
 func reportProgress(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := r.Header
@@ -79,10 +90,26 @@ func reportProgress(next http.Handler) http.Handler {
 		}
 		ctx := progress.WithMeter(r.Context())
 		out := &reportingWriter{ResponseWriter: w, meter: progress.From(ctx), header: w.Header().Clone()}
+		if answer, ok := ctx.Value(replyKey{}).(*reply); ok {
+			answer.writer = out // Reports must not clear the deadline of a listing.
+		}
 		defer out.meter.Watch(interval, out.report)()
-		next.ServeHTTP(out, r.WithContext(ctx))
+		next.ServeHTTP(out, r.WithContext(context.WithValue(ctx, reporterKey{}, out)))
 		out.WriteHeader(http.StatusOK)
 	})
+}
+
+type reporterKey struct{}
+
+// proxyProgress leaves the reports within the answer to the server that a request is passed to, until done is called.
+func proxyProgress(ctx context.Context) (done func()) {
+	w, ok := ctx.Value(reporterKey{}).(*reportingWriter)
+	if !ok {
+		return func() {}
+	}
+	w.meter.Delegate()
+	w.proxied.Store(true)
+	return func() { w.proxied.Store(false) }
 }
 
 // reportingWriter lets another goroutine write reports while a handler runs.
@@ -91,9 +118,14 @@ type reportingWriter struct {
 	meter  *progress.Meter
 	header http.Header // The handler has its own header until its answer begins.
 
+	proxied atomic.Bool
+
+	deadlineMu sync.Mutex // deadlineMu is not held during a write, so that a new deadline can end one.
+	deadline   time.Time  // deadline is the handler's own.
+
 	mu      sync.Mutex
 	begun   bool
-	lines   bool // The answer is a list of JSON lines.
+	lines   bool // The answer is a list of JSON lines, made by this server.
 	midLine bool
 }
 
@@ -103,14 +135,33 @@ func (w *reportingWriter) report(r progress.Report) {
 	out := w.ResponseWriter
 	switch {
 	case !w.begun:
+		defer w.limitWrite()()
 		out.Header().Set(headerProgress, r.Encode())
 		out.WriteHeader(http.StatusProcessing)
 	case w.lines && !w.midLine: // The handler's next write reports a dead connection.
-		control := http.NewResponseController(out)
-		_ = control.SetWriteDeadline(time.Now().Add(reportWriteLimit))
+		defer w.limitWrite()()
 		_ = json.NewEncoder(out).Encode(map[string]string{"progress": r.Encode()})
-		_ = control.Flush()
+		_ = http.NewResponseController(out).Flush()
 	}
+}
+
+// limitWrite sets the deadline for a report, and returns a function that restores the handler's.
+func (w *reportingWriter) limitWrite() (restore func()) {
+	control := http.NewResponseController(w.ResponseWriter)
+	_ = control.SetWriteDeadline(time.Now().Add(reportWriteLimit)) // A write reports a dead connection.
+	return func() {
+		w.deadlineMu.Lock()
+		defer w.deadlineMu.Unlock()
+		_ = control.SetWriteDeadline(w.deadline)
+	}
+}
+
+// SetWriteDeadline serves http.ResponseController.
+func (w *reportingWriter) SetWriteDeadline(deadline time.Time) error {
+	w.deadlineMu.Lock()
+	defer w.deadlineMu.Unlock()
+	w.deadline = deadline
+	return http.NewResponseController(w.ResponseWriter).SetWriteDeadline(deadline)
 }
 
 // Header implements http.ResponseWriter.
@@ -140,7 +191,7 @@ func (w *reportingWriter) begin(status int) {
 	delete(h, headerProgress)
 	maps.Copy(h, w.header)
 	w.header, w.begun = h, true
-	w.lines = h.Get("Content-Type") == "application/jsonl" && h.Get("Content-Length") == ""
+	w.lines = !w.proxied.Load() && h.Get("Content-Type") == "application/jsonl" && h.Get("Content-Length") == ""
 	w.ResponseWriter.WriteHeader(status)
 }
 

@@ -8,6 +8,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -25,9 +27,15 @@ type slowBackend struct {
 	fakeBackend
 	primary *Client
 	stalled chan error // If this is set, the work stalls halfway, and sends the error that ends it.
+	stuck   bool       // The work never advances.
+	old     bool       // The server ignores requests for reports, as release 0.4.0 does.
 }
 
 func (b *slowBackend) work(ctx context.Context) error {
+	if b.stuck {
+		<-ctx.Done()
+		return ctx.Err()
+	}
 	progress.From(ctx).Step("working", progress.Files, 120)
 	for i := range 120 {
 		if i == 60 && b.stalled != nil {
@@ -71,6 +79,7 @@ func (b *slowBackend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		fmt.Fprintln(w, line)
+		_ = http.NewResponseController(w).Flush()
 	}
 }
 
@@ -96,13 +105,19 @@ func (c *slowCluster) serve(t *testing.T, addr string, b *slowBackend) *Client {
 		t.Fatal(err)
 	}
 	_, local := NewHandlers(Options{Backend: b, Mounts: []Mount{{Path: files.Prefix, Known: b}}})
-	server := &http.Server{Handler: local}
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if b.old {
+			r.Header.Del(headerProgress)
+		}
+		local.ServeHTTP(w, r)
+	})}
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
 	client, err := NewClient(addr, Credential{}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+	client.direct = true
 	client.DialThrough(c.network.Node("client"))
 	t.Cleanup(client.Close)
 	return client
@@ -192,6 +207,82 @@ func TestNoReportsUnlessAsked(t *testing.T) {
 					t.Errorf("%s with %q: %s %.80q: %v", request, headers, resp.Status, body, err)
 				}
 			})
+		}
+	}
+}
+
+// A lenient client gives up on a primary that never advances, but waits for an older one, whatever it has heard before.
+func TestLenientClientTellsStuckFromOld(t *testing.T) {
+	for name, call := range slowCalls {
+		synctest.Test(t, func(t *testing.T) {
+			c := newSlowCluster(t)
+			ctx, cancel := progress.WithTimeout(progress.WithClient(t.Context(), &lastReport{}, true), time.Minute)
+			defer cancel()
+			if n, err := call(ctx, c.forwarded); n != 2 || err != nil {
+				t.Errorf("%s: %d answers: %v", name, n, err)
+			}
+			c.primary.old = true
+			via := c.forwarded
+			if name == "unary" { // A gateway would end this call by its own limit.
+				via = c.direct
+			}
+			if n, err := call(ctx, via); n != 2 || err != nil {
+				t.Errorf("%s: %d answers from an older primary: %v", name, n, err)
+			}
+		})
+		synctest.Test(t, func(t *testing.T) {
+			c, begun := newSlowCluster(t), time.Now()
+			c.primary.stuck = true
+			ctx, cancel := progress.WithTimeout(progress.WithClient(t.Context(), &lastReport{}, true), time.Minute)
+			defer cancel()
+			if _, err := call(ctx, c.forwarded); KindName(err) != KindName(atoll.ErrTimeout) || time.Since(begun) > 4*time.Minute {
+				t.Errorf("%s: ended after %v: %v", name, time.Since(begun), err)
+			}
+		})
+	}
+}
+
+// deadlineWriter notes the deadline of each write.
+type deadlineWriter struct {
+	httptest.ResponseRecorder
+	deadline time.Time
+	writes   []time.Time
+}
+
+func (w *deadlineWriter) SetWriteDeadline(d time.Time) error { w.deadline = d; return nil }
+func (w *deadlineWriter) WriteHeader(int)                    { w.writes = append(w.writes, w.deadline) }
+func (w *deadlineWriter) Write(p []byte) (int, error)        { w.WriteHeader(0); return len(p), nil }
+
+func TestReportHasItsOwnDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conn, limit, own := &deadlineWriter{}, time.Now().Add(reportWriteLimit), time.Now().Add(time.Hour)
+		w := &reportingWriter{ResponseWriter: conn, header: http.Header{"Content-Type": {"application/jsonl"}}}
+		w.report(progress.Report{})
+		w.WriteHeader(http.StatusOK)
+		err := http.NewResponseController(w).SetWriteDeadline(own)
+		w.report(progress.Report{})
+		fmt.Fprintln(w, "{}")
+		if want := []time.Time{limit, {}, limit, own}; err != nil || !slices.Equal(conn.writes, want) {
+			t.Errorf("the deadlines are %v, want %v: %v", conn.writes, want, err)
+		}
+	})
+}
+
+func TestReportsAreAskedOnlyWithoutProxy(t *testing.T) {
+	for addr, want := range map[string][2]bool{"unix:/api.sock": {true, true}, "https://localhost:1": {false, true}, "localhost:1": {false, false}} {
+		c, err := NewClient(addr, Credential{}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		asks := func() bool {
+			h := http.Header{}
+			c.askForProgress(progress.WithMeter(t.Context()), h)
+			return h.Get(headerProgress) != ""
+		}
+		unverified := asks()
+		c.AssumeClusterTLS()
+		if got := [2]bool{unverified, asks()}; got != want {
+			t.Errorf("%s: the client asks without and with the cluster's TLS: %v", addr, got)
 		}
 	}
 }

@@ -47,9 +47,9 @@ func WithMeter(ctx context.Context) context.Context {
 }
 
 // WithClient returns a context with a new meter for work that a server does. Its time runs only within Await. A
-// lenient meter does not time out before its first report, since older servers send none.
+// lenient meter does not time out before the first report on each request, since older servers send none.
 func WithClient(ctx context.Context, d Display, lenient bool) context.Context {
-	return context.WithValue(ctx, meterKey{}, &Meter{display: d, lenient: lenient, pauses: 1})
+	return context.WithValue(ctx, meterKey{}, &Meter{display: d, lenient: lenient, pauses: 1, report: Report{Delegated: true}})
 }
 
 func (m *Meter) update(change func(*Report)) {
@@ -58,6 +58,7 @@ func (m *Meter) update(change func(*Report)) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.report.Delegated = false
 	change(&m.report)
 	m.changes++
 	m.last = time.Now()
@@ -87,8 +88,27 @@ func (m *Meter) Found(problem string) {
 	})
 }
 
-// Relay takes over the report of a server that does the work.
+// Delegate notes that the work is about to be passed to a server. That is no progress.
+func (m *Meter) Delegate() { m.setDelegated(true) }
+
+func (m *Meter) setDelegated(delegated bool) {
+	if m == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.report.Delegated != delegated {
+		m.report.Delegated = delegated
+		m.changes++
+	}
+}
+
+// Relay takes over the report of a server that does the work. A report without a position is no progress.
 func (m *Meter) Relay(from Report) {
+	if from.Step == "" && from.Unit == "" {
+		m.setDelegated(from.Delegated)
+		return
+	}
 	m.update(func(r *Report) { *r = from })
 	if m != nil && m.display != nil {
 		m.display.Show(from)
@@ -137,13 +157,13 @@ func (m *Meter) Report() Report {
 	return m.report
 }
 
-// Watch calls send at the end of each interval in which the work has advanced. stop waits for a running call.
-// Work that ends within one interval costs no goroutine.
+// Watch calls send at the end of the first interval, and of each later one in which the work has advanced. stop waits
+// for a running call. Work that ends within one interval costs no goroutine.
 func (m *Meter) Watch(interval time.Duration, send func(Report)) (stop func()) {
 	var mu sync.Mutex
 	var timer *time.Timer
 	var sent uint64
-	stopped := false
+	first, stopped := true, false
 	mu.Lock()
 	defer mu.Unlock()
 	timer = time.AfterFunc(interval, func() {
@@ -153,8 +173,8 @@ func (m *Meter) Watch(interval time.Duration, send func(Report)) (stop func()) {
 			return
 		}
 		m.mu.Lock()
-		r, advanced := m.report, m.changes != sent || m.pauses > 0
-		sent = m.changes
+		r, advanced := m.report, first || m.changes != sent || m.pauses > 0
+		first, sent = false, m.changes
 		m.mu.Unlock()
 		if advanced {
 			send(r)

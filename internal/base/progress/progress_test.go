@@ -88,7 +88,7 @@ func TestReport(t *testing.T) {
 	for _, problem := range []string{"a\r\n&", "a\r\n&", strings.Repeat("b", 1000), "c", "d"} {
 		m.Found(problem)
 	}
-	want := Report{"reading data", Bytes, 1 << 20, 4 << 20, []string{"a\r\n&", strings.Repeat("b", maxProblemBytes), "c"}}
+	want := Report{"reading data", Bytes, 1 << 20, 4 << 20, []string{"a\r\n&", strings.Repeat("b", maxProblemBytes), "c"}, false}
 	if got := Parse(m.Report().Encode()); !reflect.DeepEqual(got, want) || got.String() != "reading data: 1 MiB of 4 MiB" {
 		t.Errorf("%s: %#v", got, got)
 	}

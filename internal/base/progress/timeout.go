@@ -56,7 +56,7 @@ func Timeout(ctx context.Context) time.Duration {
 func (m *Meter) timeLeft(limit time.Duration) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.pauses > 0 || m.lenient && m.changes == 0 {
+	if m.pauses > 0 || m.lenient && m.report.Delegated {
 		return limit
 	}
 	return limit - time.Since(m.last)

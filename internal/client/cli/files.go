@@ -447,7 +447,7 @@ func (a *App) fileDiff() *cobra.Command {
 			if to != "" {
 				name += "@" + to
 			}
-			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.LongCall(cmd, func(ctx context.Context, c *api.Client) error {
 				return a.printChanges(ctx, files.At(c.Do, name), s.path, version)
 			})
 		},

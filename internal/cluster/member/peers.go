@@ -60,11 +60,15 @@ func (n *Peers) NewClient(addr string) (*api.Client, error) {
 
 func newAPIClient(network host.Net, addr string, conf *tls.Config) (*api.Client, error) {
 	c, err := api.NewClient("https://"+addr, api.Credential{}, conf)
+	if err != nil {
+		return nil, err
+	}
+	c.AssumeClusterTLS()
 	// The client's own dialer keeps the kernel's error numbers, which show that a request was not sent.
-	if _, kernel := network.(host.TCP); err == nil && !kernel {
+	if _, kernel := network.(host.TCP); !kernel {
 		c.DialThrough(network)
 	}
-	return c, err
+	return c, nil
 }
 
 // Each concurrent forwarded call needs a connection, and a thousand concurrent TLS handshakes starve the

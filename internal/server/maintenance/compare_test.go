@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/storage/segment"
@@ -121,7 +122,11 @@ func TestAdoptWithoutRecord(t *testing.T) {
 			t.Fatalf("without a kind: %v", err)
 		}
 		want.Name = ""
+		ctx = progress.WithMeter(ctx)
 		rec, err := Adopt(ctx, o.Catalog, o.Nodes, want)
+		if at := progress.From(ctx).Report(); at.Step != "placing replicas" || at.Total == 0 || at.Done != at.Total {
+			t.Errorf("the adoption ends at %q", at)
+		}
 		if err != nil || rec.Name != "found-"+want.ID.String() {
 			t.Fatalf("with a kind: %+v, %v", rec, err)
 		}

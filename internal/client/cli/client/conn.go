@@ -124,7 +124,8 @@ func (a *App) dialer() (dial dialFunc, token string, err error) {
 		}
 	}
 	var conf *tls.Config
-	if hash, ok := caHash(token); ok && (strings.HasPrefix(addr, "https://") || failover.IsList(addr)) {
+	hash, pinned := caHash(token)
+	if pinned && (strings.HasPrefix(addr, "https://") || failover.IsList(addr)) {
 		conf = pki.PinnedTLS(hash, nil)
 	}
 	if a.CAFile != "" {
@@ -138,7 +139,11 @@ func (a *App) dialer() (dial dialFunc, token string, err error) {
 		}
 	}
 	return func(cred api.Credential) (*api.Client, error) {
-		return api.NewClusterClient(addr, cred, conf, a.Memory)
+		c, err := api.NewClusterClient(addr, cred, conf, a.Memory)
+		if err == nil && pinned && a.CAFile == "" {
+			c.AssumeClusterTLS()
+		}
+		return c, err
 	}, token, nil
 }
 
