@@ -28,9 +28,6 @@ const PropMadeFor = medium.PropForRemote
 // attempt must fail, because the rule's next run waits for it.
 const settleLimit = 30 * time.Second
 
-// snapshotWait is how long the deletion of a superseded version waits for large snapshots.
-const snapshotWait = 30 * time.Minute
-
 // copy sends a version to the store, records it as good, and applies retention.
 func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	rec, err := r.liveMedium(ctx, j)
@@ -179,9 +176,6 @@ func (r *Runner) recordFailure(ctx context.Context, j *job, failure error, retry
 // deleteSuperseded deletes the older versions that were made only for this remote. One that a
 // user has named, protected or released stays.
 func (r *Runner) deleteSuperseded(ctx context.Context, rec catalog.Medium, j *job) {
-	waiting, stop := context.WithTimeout(ctx, snapshotWait)
-	r.opts.Control.AwaitLargeSnapshots(waiting) // They would take an opened medium for a changed one.
-	stop()
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	list, err := r.opts.Control.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: rec.Name})

@@ -198,6 +198,41 @@ func TestLargeSnapshotWithFailingMedium(t *testing.T) {
 	})
 }
 
+// Media in use that cannot pause together form no group.
+func TestLargeSnapshotOfSeveralInstants(t *testing.T) {
+	withSmallSite(t, 20, func(t *testing.T, s *site, names []string) {
+		_, release := clienttest.Hold(t, s, names[0])
+		defer release()
+		versions, errs := s.snapshot(t.Context(), append(names, names[0])) // One call cannot name a medium twice.
+		s.ok(nil, errors.Join(errs...))
+		if group := mediaset.CopyGroup(s.cat.State().Cluster, "all", len(versions), versions); group.ID != "" {
+			t.Errorf("they form the group %+v", group)
+		}
+	})
+}
+
+// A schedule does not wait for another large snapshot, because that would hold up all other schedules.
+func TestScheduleDoesNotAwaitLargeSnapshot(t *testing.T) {
+	withSmallSite(t, 20, func(t *testing.T, s *site, names []string) {
+		control, ended := s.Control().(offsite.Control), make(chan struct{})
+		resume := s.Media().DelayOpening(s.record(names[len(names)-1]).ID)
+		go func() { s.snapshot(t.Context(), names); close(ended) }()
+		clienttest.Eventually(t, "the first version", func() bool {
+			list, _ := s.api.Versions.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: names[0]})
+			return len(list.GetVersions()) > 0
+		})
+		var media []catalog.Medium
+		for _, name := range names {
+			media = append(media, s.record(name))
+		}
+		if _, errs := control.SnapshotAvailable(t.Context(), media, "", map[string]string{"schedule": "daily"}); !errors.Is(errs[0], atoll.ErrBusy) {
+			t.Errorf("the schedule got %v", errs[0])
+		}
+		resume()
+		<-ended
+	})
+}
+
 // A snapshot that fails as a whole leaves no versions.
 func TestCancelledLargeSnapshot(t *testing.T) {
 	withSmallSite(t, 20, func(t *testing.T, s *site, names []string) {

@@ -44,8 +44,8 @@ const (
 // Control is the part of the control API that jobs use.
 type Control interface {
 	SnapshotAvailable(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error)
-	// AwaitLargeSnapshots returns when ctx ends, or the snapshots that this server has begun of more media than it keeps open.
-	AwaitLargeSnapshots(ctx context.Context)
+	// TakesLargeSnapshot reports whether this server is taking a snapshot of more media than it keeps open.
+	TakesLargeSnapshot() bool
 	ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error)
 	DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error)
 	DeleteVolume(context.Context, *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error)
@@ -214,6 +214,10 @@ func (r *Runner) startable(st *catalog.State) (start []catalog.RemoteJob) {
 		}
 	}
 	for ; free > 0 && len(r.due) > 0; r.due = r.due[1:] {
+		// The copy of a rule opens its medium to delete a version, which a large snapshot would take for a change.
+		if r.due[0].Kind == catalog.JobCopy && r.due[0].Rule != "" && r.opts.Control.TakesLargeSnapshot() {
+			continue
+		}
 		if j, is := st.RemoteJobs[r.due[0].ID]; is && j.Active() && j.Process == r.due[0].Process && j.Failures == r.due[0].Failures {
 			start, free = append(start, *j), free-1
 		}

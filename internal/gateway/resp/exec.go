@@ -46,6 +46,7 @@ func (p *plan) part(name string) *part {
 func (c *conn) plan() (p plan, refusal string) {
 	at := c.dbName
 	p.part(at)
+	rewritten := 0
 	for i, q := range c.multi.list {
 		switch name := q.cmd.name; {
 		case name == "select":
@@ -66,7 +67,10 @@ func (c *conn) plan() (p plan, refusal string) {
 		case q.cmd.flags&(read|write) != 0:
 			x, need := p.part(at), q.cmd.demand(q.a)
 			x.used, x.writes = true, x.writes || q.cmd.flagsFor(q.a)&write != 0
-			x.whole = x.whole || q.needsRollback(need, len(c.multi.list))
+			if q.cmd.flags&rewrites != 0 {
+				rewritten++
+			}
+			x.whole = x.whole || q.needsRollback(need) || q.cmd.flags&rewrites != 0 && rewritten > maxRewrites
 			if name == "flushdb" {
 				x.flushes = true
 			} else {

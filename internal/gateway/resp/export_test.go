@@ -214,3 +214,12 @@ func (s *Server) RestartWithFault() {
 		}
 	})
 }
+
+// WakeBlocked makes the loop look at the databases of blocked clients.
+func (s *Server) WakeBlocked() {
+	s.eachConn(func(c *conn) {
+		if c.wait != nil {
+			s.l.blocked[c.wait.db].woken = true
+		}
+	})
+}

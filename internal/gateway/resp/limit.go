@@ -17,7 +17,7 @@ var errAwaitMemory = errors.New("the reply has to wait for memory")
 // attemptBytes is the limit of a blocked client's attempt, which cannot pause. Beyond it the command starts over.
 const attemptBytes = 1 << 20
 
-// maxRewrites is the length of the longest transaction whose rewritten values are too few to need a limit.
+// maxRewrites is how many values a transaction may store again without a limit.
 const maxRewrites = 128
 
 // limitFlags marks the write commands whose changes or replies can be far larger than their requests, apart from those
@@ -52,11 +52,8 @@ func (cmd *command) needsRollback(need demand, a [][]byte) bool {
 	return need == growsUnsized || cmd.flags&unbounded != 0 && len(a) > 2
 }
 
-// needsRollback is the same within a transaction of so many commands, where single values add up.
-func (q queued) needsRollback(need demand, commands int) bool {
-	if q.cmd.flags&rewrites != 0 && commands > maxRewrites {
-		return true
-	}
+// needsRollback is the same within a transaction, where single values add up.
+func (q queued) needsRollback(need demand) bool {
 	setsAndGets := q.cmd.name == "set" && slices.ContainsFunc(q.a[3:], func(p []byte) bool { return is(p, "get") })
 	return need == scripted || q.cmd.flags&yields != 0 || setsAndGets || q.cmd.needsRollback(need, q.a)
 }

@@ -107,6 +107,13 @@ func TestRewrittenValuesAreLimited(t *testing.T) {
 		c.want(":0", "EXPIRE", element(0), "4000", "GT")
 		c.want(":0", "EXPIRE", element(0), "6000", "NX")
 	}
+	c.do("MULTI")
+	for i := range n {
+		c.do("HSET", "h", element(i), value)
+	}
+	if c.do("EXPIRE", "h", "5000"); strings.HasPrefix(c.do("EXEC"), "-") {
+		t.Error("one EXPIRE has limited a whole transaction")
+	}
 }
 
 // Replies of many chunks arrive whole, also where heads and other replies are put before their parts.

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/gateway/resp"
+	"github.com/atollstore/atoll/internal/medium/db"
 )
 
 // startWithKeys serves a key of each type with n elements, and n strings.
@@ -200,4 +202,23 @@ func TestPausedCommandsDisturbNoOthers(t *testing.T) {
 	for server.Pauses() == pauses && !t.Failed() {
 		c.want(":1", "EVAL", "for i = 1, 1e5 do end return 1", "0")
 	}
+}
+
+// The loop does not wait for a database that has blocked clients while another gateway holds its lock.
+func TestBlockedClientsOfBusyDatabase(t *testing.T) {
+	addr, s := start(t, resp.Options{})
+	c := dial(t, addr)
+	waiter, other := c.another(), c.another()
+	c.want("+OK", "SET", "k", "v")
+	waiter.send("BLPOP", "jobs", "0")
+	c.awaitBlocked("1")
+	tx := s.get("db0").Enter()
+	_, _ = tx.Push([]byte("jobs"), false, db.Raw([]byte("job")))
+	leave := sync.OnceFunc(func() { tx.Leave() })
+	defer leave()
+	s.server.WakeBlocked()
+	other.want("+PONG", "PING")
+	other.want("+PONG", "PING")
+	leave()
+	waiter.hears("[jobs job]")
 }

@@ -178,6 +178,14 @@ func (l *loop) mayEnter(d *db.DB) bool {
 	return false
 }
 
+// lookAgain wakes the loop soon, to serve the blocked clients of a database that was busy.
+func (l *loop) lookAgain(on *waiting) {
+	if !on.retries {
+		on.retries = true
+		time.AfterFunc(5*time.Millisecond, func() { l.post(func() { on.retries = false }) })
+	}
+}
+
 // release lets go of a database. That may close it, which waits for a paused job that holds its lock.
 func (l *loop) release(o *opened) {
 	if len(l.jobs.paused) > 0 {

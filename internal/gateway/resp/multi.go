@@ -161,6 +161,7 @@ type waiting struct {
 	users   map[alias]struct{} // who get its keyspace events
 	clients map[string][]*conn
 	woken   bool
+	retries bool // A timer will wake the loop.
 	quit    chan struct{}
 }
 
@@ -315,7 +316,8 @@ func (c *conn) listen(tx *db.Tx, d *db.DB) *waiting {
 // to those of which nobody wants to know.
 func (l *loop) serveBlocked() {
 	for d, on := range l.blocked {
-		if d.Err() == nil && (on.woken || len(on.clients) == 0 && l.s.events == "") && !l.mayEnter(d) {
+		if d.Err() == nil && (on.woken || len(on.clients) == 0 && l.s.events == "") && l.tryTurn(d) == nil {
+			l.lookAgain(on) // Another client may hold the lock for long.
 			continue
 		}
 		if d.Err() != nil {

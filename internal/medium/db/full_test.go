@@ -310,3 +310,32 @@ func TestDeletedValuesAreFreed(t *testing.T) {
 		})
 	}
 }
+
+// A removal that is too large for memory rewrites its key despite a full quota. On full disks it copies nothing.
+func TestLargeRemovalNeedsSpaceButNoQuota(t *testing.T) {
+	withScarce(t, func(s scarce) {
+		d, err := db.Open(ctx, s.vol, db.Options{MaxUnitBytes: 128 << 10, MaxPointDeletes: 64})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer d.Abort()
+		for from := 0; from < 3000 && err == nil; from += 100 {
+			err = d.Update(ctx, func(tx *db.Tx) error {
+				for i := range 100 {
+					tx.ZPut(b("z"), fmt.Append(nil, 10000+from+i), 1, 0)
+				}
+				return nil
+			})
+		}
+		remove := func(tx *db.Tx) error { _, err := tx.ZRemRanks(b("z"), 0, 599); return err }
+		d.SetFull(true)
+		if err := errors.Join(err, d.Update(ctx, remove)); err != nil {
+			t.Fatalf("with a full quota: %v", err)
+		}
+		s.FailAfter(-2)
+		if err := d.Update(ctx, remove); !errors.Is(err, db.ErrMemory) {
+			t.Errorf("on full disks: %v", err)
+		}
+		s.Refill()
+	})
+}

@@ -41,12 +41,15 @@ func (tx *Tx) Unchanged(name []byte, s KeyState) bool {
 		return true
 	}
 	w, others := tx.hashAndOthers(name)
-	if w == nil || w.id != s.id || w.expire != s.expire || others != s.others {
+	if s.sums == nil || others != s.others {
 		return false
 	}
 	living := maps.Clone(s.sums)
 	maps.DeleteFunc(living, func(at int64, _ uint64) bool { return tx.fieldPassed(at) })
-	return maps.Equal(living, tx.fieldSums(w, s.seed))
+	if w == nil {
+		return len(living) == 0
+	}
+	return w.id == s.id && w.expire == s.expire && maps.Equal(living, tx.fieldSums(w, s.seed))
 }
 
 // groupSum returns a checksum of a stream's groups, consumers and pending entries, or 0 if a name has none. It leaves

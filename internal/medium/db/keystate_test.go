@@ -44,3 +44,20 @@ func TestKeyStateIgnoresOnlyExpiry(t *testing.T) {
 		})
 	}
 }
+
+// A hash has not changed if it is gone because its last field has expired.
+func TestKeyStateOfExpiredHash(t *testing.T) {
+	var now atomic.Int64
+	var state db.KeyState
+	d, h := openOn(t, vfs.NewMem(), db.Options{Clock: now.Load}), b("h")
+	now.Store(1000)
+	update(t, d, func(tx *db.Tx) error { _, err := tx.HSetUntil(h, b("f"), raw("1"), 2000); return err })
+	update(t, d, func(tx *db.Tx) error { state = tx.State(h); return nil })
+	now.Store(2001)
+	update(t, d, func(tx *db.Tx) error {
+		if !tx.Unchanged(h, state) {
+			t.Error("the hash has changed")
+		}
+		return nil
+	})
+}

@@ -63,9 +63,10 @@ func (tx *Tx) Fits() bool {
 	return tx.db.fits(n)
 }
 
-func (db *DB) fits(n int64) bool {
-	return !db.full.Load() && (db.vol == nil || db.vol.HasSpace(cost(n)))
-}
+func (db *DB) fits(n int64) bool { return !db.full.Load() && db.hasSpace(n) }
+
+// hasSpace is fits without regard to quotas.
+func (db *DB) hasSpace(n int64) bool { return db.vol == nil || db.vol.HasSpace(cost(n)) }
 
 // SetFull says whether a quota is used up. Admit refuses while it is.
 func (db *DB) SetFull(full bool) { db.full.Store(full) }

@@ -32,11 +32,12 @@ type Spiller struct {
 	since uint64 // The collections have higher ids.
 	first int    // Their records are not before this index of Tx.dirty.
 	size  int    // This was Tx.size at the last spill.
+	fits  func(bytes int64) bool
 }
 
 // Spiller returns a Spiller, which is valid until the command ends.
 func (tx *Tx) Spiller() *Spiller {
-	s := &Spiller{tx: tx, since: tx.counters.seq, size: tx.size}
+	s := &Spiller{tx: tx, since: tx.counters.seq, size: tx.size, fits: tx.db.fits}
 	if tx.wrote { // Otherwise a walk may still empty Tx.dirty.
 		s.first = len(tx.dirty)
 	}
@@ -51,7 +52,7 @@ func (s *Spiller) Step() {
 		return
 	}
 	bytes := tx.size - s.size
-	if s.size = tx.size; !tx.db.Prepared() || !tx.db.fits(int64(bytes)) {
+	if s.size = tx.size; !tx.db.Prepared() || !s.fits(int64(bytes)) {
 		return
 	}
 	b := tx.db.index.NewBatch()
@@ -138,19 +139,20 @@ func allOf(prefix byte, id uint64) keyRange {
 }
 
 // needsRefill reports whether changing so many elements in place would take too much memory, and copying those that
-// stay is worth it and admitted. The first element stands for the size of all.
+// stay is worth it and finds free space. The first element stands for the size of all.
 func (tx *Tx) needsRefill(w *row, changed, staying int64) bool {
 	if changed <= tx.db.pointDeletes || staying > maxRefillRatio*changed || tx.txn != nil || tx.cleared {
 		return false
 	}
 	size, records := tx.firstBytes(collection(nil, prefixElement, w.id)), w.records()/w.count
-	return changed*records*(size+recCost+elementCost) > int64(tx.db.maxUnitBytes/2) && tx.Admit(staying*records*size)
+	return changed*records*(size+recCost+elementCost) > int64(tx.db.maxUnitBytes/2) && tx.db.Prepared() && tx.db.hasSpace(tx.admitted+staying*records*size)
 }
 
 // refill moves a list, set or sorted set to a new id, where it has count elements, in bounded memory. keep is called for
 // each old record in the ranges, and puts what stays. The caller marks the row as changed.
 func (tx *Tx) refill(r *rec, count int64, keep func(next *row, p pair), ranges ...keyRange) {
 	w, spiller := r.row, tx.Spiller()
+	spiller.fits = tx.db.hasSpace // The old records go, so a quota must not stand in the way.
 	next := &row{id: tx.newID(r)}
 	for _, k := range ranges {
 		_ = tx.eachChunk(k, func(chunk []pair) error { // It has no other errors than these.

@@ -193,22 +193,6 @@ func TestInterruptedCopy(t *testing.T) {
 	}
 }
 
-// Without free space, a removal copies nothing.
-func TestRemovalWithoutSpaceIsInPlace(t *testing.T) {
-	d, key := openToSpill(t, vfs.NewMem(), spillLimit), []byte(zsetKey)
-	for _, full := range []bool{true, false} {
-		d.SetFull(full)
-		mustUpdate(t, d, func(tx *Tx) error {
-			id := tx.find(0, key).row.id
-			_, err := tx.ZRemRanks(key, 0, 199)
-			if inPlace := tx.find(0, key).row.id == id; inPlace != full {
-				t.Errorf("full is %v, and in place is %v", full, inPlace)
-			}
-			return err
-		})
-	}
-}
-
 type yieldCounter int
 
 func (n *yieldCounter) Yield()              { *n++ }

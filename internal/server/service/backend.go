@@ -109,6 +109,7 @@ type Backend struct {
 	versionBytes versionBytes
 	freezes      freezeSet
 	largeTurn    *semaphore.Weighted // snapshotMany holds it.
+	largeCalls   atomic.Int32        // So many calls of snapshotMany hold or await the turn.
 }
 
 var _ api.DemoBackend = (*Backend)(nil)

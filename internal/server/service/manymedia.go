@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
+	"github.com/atollstore/atoll/internal/server/maintenance"
 )
 
 const (
@@ -39,6 +40,7 @@ type largeSnapshot struct {
 	epochs   []atoll.Epoch // The medium has closed unchanged in this epoch after its version. It is 0 if that is unknown.
 
 	replaced []*atollv1.Version // Newer versions have taken the place of these.
+	apart    []int              // These media were in use at the last attempt, and could not pause together.
 }
 
 // snapshotMany is SnapshotAvailable for any number of media. It records an event if the instants differ. Calls take
@@ -48,7 +50,9 @@ func (b *Backend) snapshotMany(ctx context.Context, media []catalog.Medium, memo
 	s.versions, s.errs, s.epochs = make([]*atollv1.Version, len(media)), make([]error, len(media)), make([]atoll.Epoch, len(media))
 	maps.Copy(s.props, props)
 	s.props[propGroup] = s.group // Versions that are taken together get another group.
-	if err := b.largeTurn.Acquire(ctx, 1); err != nil {
+	b.largeCalls.Add(1)
+	defer b.largeCalls.Add(-1)
+	if err := b.takeLargeTurn(ctx, props); err != nil {
 		return s.versions, slices.Repeat([]error{fmt.Errorf("wait for another snapshot of many media: %w", err)}, len(media))
 	}
 	defer b.largeTurn.Release(1)
@@ -64,6 +68,10 @@ func (b *Backend) snapshotMany(ctx context.Context, media []catalog.Medium, memo
 			s.replace(i)
 			s.errs[i] = cmp.Or(s.errs[i], err)
 		}
+	} else if len(s.apart) > 0 {
+		for _, i := range s.apart {
+			s.versions[i].Group = "" // As in a small snapshot, they must not pass for one instant.
+		}
 	} else if len(changed) > 0 {
 		b.note(ctx, catalog.Event{Kind: "remote", Level: "warn", Object: media[changed[0]].Name, Text: fmt.Sprintf(
 			"snapshot %s split: %d of its %d media, such as this one, were in use while it was taken, and show another instant than the others",
@@ -73,12 +81,19 @@ func (b *Backend) snapshotMany(ctx context.Context, media []catalog.Medium, memo
 	return s.versions, s.errs
 }
 
-// AwaitLargeSnapshots implements offsite.Control.
-func (b *Backend) AwaitLargeSnapshots(ctx context.Context) {
-	if b.largeTurn.Acquire(ctx, 1) == nil {
-		b.largeTurn.Release(1)
+// takeLargeTurn waits for other large snapshots. A schedule fails instead and is retried, because all schedules run in turn.
+func (b *Backend) takeLargeTurn(ctx context.Context, props map[string]string) error {
+	if props[maintenance.PropMadeBy] == "" {
+		return b.largeTurn.Acquire(ctx, 1)
 	}
+	if !b.largeTurn.TryAcquire(1) {
+		return atoll.ErrBusy
+	}
+	return nil
 }
+
+// TakesLargeSnapshot implements offsite.Control.
+func (b *Backend) TakesLargeSnapshot() bool { return b.largeCalls.Load() > 0 }
 
 // attempt takes versions for one instant. It returns the media that have none yet, or perhaps one of another instant.
 func (s *largeSnapshot) attempt(ctx context.Context) (changed []int, err error) {
@@ -95,12 +110,12 @@ func (s *largeSnapshot) attempt(ctx context.Context) (changed []int, err error) 
 		together = append(together, closed...)
 	}
 	slices.Sort(together)
-	apart := s.takeTogether(ctx, together)
+	s.apart = s.takeTogether(ctx, together)
 	open, closed, err := s.outdated(ctx)
-	return append(apart, slices.DeleteFunc(append(open, closed...), func(i int) bool {
+	return slices.Concat(s.apart, slices.DeleteFunc(append(open, closed...), func(i int) bool {
 		_, found := slices.BinarySearch(together, i)
 		return found
-	})...), err
+	})), err
 }
 
 // outdated returns the indexes of the media that have not failed, and may differ from their versions or have none.

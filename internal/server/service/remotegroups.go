@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/backup/offsite"
@@ -59,7 +60,11 @@ func (b *Backend) snapshotForRemote(ctx context.Context, media []catalog.Medium,
 		return b.snapshot(ctx, media, memo, props)
 	}
 	versions, errs := b.snapshotMany(ctx, media, memo, props)
-	if err := cmp.Or(errs...); err != nil {
+	err := cmp.Or(errs...)
+	if err == nil && slices.ContainsFunc(versions, func(v *atollv1.Version) bool { return v.Group == "" }) {
+		err = fmt.Errorf("the media in use could not take versions at one instant: %w", atoll.ErrBusy)
+	}
+	if err != nil {
 		b.unmakeMany(ctx, versions)
 		return nil, err
 	}
