@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -16,7 +17,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/files"
@@ -56,33 +56,27 @@ func (l *limitBench) mountFile(mount int, name string) string {
 
 func (l *limitBench) mountPieces() int { return l.scaled(200 << 20 / fileBytes) }
 
-func (l *limitBench) mountAll(ctx context.Context) (err error) {
+func (l *limitBench) sourceFile() string { return filepath.Join(l.b.dir, "source") }
+
+func (l *limitBench) mountAll(ctx context.Context) error {
+	err := os.WriteFile(l.sourceFile(), bytes.Repeat(l.data, l.mountPieces()), 0o644)
 	for i := 0; i < limitMounts && err == nil; i++ {
 		err = l.createMount(ctx, "mount"+strconv.Itoa(i))
 	}
 	return err
 }
 
-// writeMounts writes a file into each mount, compares it with what the server then has, and removes it.
+// writeMounts writes a file into each mount, compares it with what the server then has, and removes it. Other processes
+// do that, because each program that this one starts would close its open files, and so wait for their mounts.
 func (l *limitBench) writeMounts(ctx context.Context, name string) error {
+	const script = `dd if="$0" of="$1" bs=1M conv=fsync status=none && dd if="$1" iflag=nocache count=0 status=none && cmp "$0" "$1" && rm "$1"`
 	var g errgroup.Group
 	for i := range limitMounts {
 		g.Go(func() error {
-			f, err := os.Create(l.mountFile(i, name))
-			if err != nil {
-				return err
+			if out, err := exec.CommandContext(ctx, "sh", "-c", script, l.sourceFile(), l.mountFile(i, name)).CombinedOutput(); err != nil {
+				return fmt.Errorf("%w: %s", err, out)
 			}
-			for n := 0; n < l.mountPieces() && err == nil && ctx.Err() == nil; n++ {
-				_, err = f.Write(l.data)
-			}
-			err = errors.Join(err, f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
-			piece := make([]byte, fileBytes)
-			for n := 0; n < l.mountPieces() && err == nil; n++ {
-				if _, err = f.ReadAt(piece, int64(n)*fileBytes); err == nil && !bytes.Equal(piece, l.data) {
-					err = fmt.Errorf("%s differs from what was written", f.Name())
-				}
-			}
-			return errors.Join(err, f.Close(), os.Remove(f.Name()))
+			return nil
 		})
 	}
 	return g.Wait()
