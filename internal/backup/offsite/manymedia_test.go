@@ -217,10 +217,8 @@ func TestScheduleDoesNotAwaitLargeSnapshot(t *testing.T) {
 		control, ended := s.Control().(offsite.Control), make(chan struct{})
 		resume := s.Media().DelayOpening(s.record(names[len(names)-1]).ID)
 		go func() { s.snapshot(t.Context(), names); close(ended) }()
-		clienttest.Eventually(t, "the first version", func() bool {
-			list, _ := s.api.Versions.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: names[0]})
-			return len(list.GetVersions()) > 0
-		})
+		clienttest.Eventually(t, "the first snapshot", control.TakesLargeSnapshot)
+		time.Sleep(100 * time.Millisecond) // It takes its turn next.
 		var media []catalog.Medium
 		for _, name := range names {
 			media = append(media, s.record(name))

@@ -73,7 +73,7 @@ func (d *device) drain() {
 	for deadline := time.Now().Add(backlogTime); ; {
 		queue := []unix.PollFd{{Fd: int32(d.fd), Events: unix.POLLIN}}
 		_, err := unix.Poll(queue, 0)
-		time.Sleep(drainStep)
+		<-time.After(drainStep)
 		if err == nil && queue[0].Revents&unix.POLLIN == 0 || d.stopping.Load() || time.Now().After(deadline) {
 			return
 		}

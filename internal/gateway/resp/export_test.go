@@ -223,3 +223,13 @@ func (s *Server) WakeBlocked() {
 		}
 	})
 }
+
+// StartingOver returns how many blocked clients have yet to start over.
+func (s *Server) StartingOver() (n int) {
+	s.eachConn(func(c *conn) {
+		if c.wait != nil && c.wait.startsOver {
+			n++
+		}
+	})
+	return n
+}

@@ -148,26 +148,25 @@ func TestBlockedCommandStartsOverInOrder(t *testing.T) {
 	const n = 150
 	s := startScarce(t)
 	producer, value := dial(t, s.addr), strings.Repeat("x", 8<<10)
-	consumer, reader, other := producer.another(), producer.another(), producer.another()
+	consumer, other := producer.another(), producer.another()
 	producer.do(strings.Fields("RPUSH l" + repeated(n, " "+value))...)
-	reader.do(strings.Fields("RPUSH long" + repeated(2000, " #"))...)
 	consumer.want(":0", "LLEN", "jobs")
 	other.want("+PONG", "PING")
 	s.server.SetSlices(0)
 	synced := make(chan struct{})
 	pause := func() { <-synced }
 	s.pause.Store(&pause)
-	release := s.server.HoldJob(func() {
-		defer s.server.Block()()
-		_, _ = io.WriteString(consumer, "BLMPOP 0 1 jobs LEFT COUNT 1000\r\nPING\r\n") // The read fails too.
-		producer.send("RENAME", "l", "jobs")
-		reader.send("LRANGE", "long", "0", "-1")
-	})
+	release := s.server.Block()                                                    // Both requests fall into one round.
+	_, _ = io.WriteString(consumer, "BLMPOP 0 1 jobs LEFT COUNT 1000\r\nPING\r\n") // The read fails too.
+	producer.send("RENAME", "l", "jobs")
+	release()
 	other.want("+PONG", "PING")
+	other.want("+PONG", "PING")
+	if waiting := s.server.StartingOver(); waiting != 1 {
+		t.Errorf("%d clients wait for the end of their round before they start over", waiting)
+	}
 	close(synced)
 	producer.hears("+OK")
-	other.want("+PONG", "PING")
-	release()
 	if first, second := consumer.reply(false), consumer.reply(false); strings.Count(first, value) != n || second != "+PONG" {
 		t.Errorf("the replies are %.20s and %.20s", first, second)
 	}

@@ -332,10 +332,12 @@ func TestLargeRemovalNeedsSpaceButNoQuota(t *testing.T) {
 		if err := errors.Join(err, d.Update(ctx, remove)); err != nil {
 			t.Fatalf("with a full quota: %v", err)
 		}
+		tx := d.Enter()
 		s.FailAfter(-2)
-		if err := d.Update(ctx, remove); !errors.Is(err, db.ErrMemory) {
+		err = tx.Whole(func() error { return remove(tx) })
+		s.Refill()
+		if tx.Leave(); !errors.Is(err, db.ErrMemory) {
 			t.Errorf("on full disks: %v", err)
 		}
-		s.Refill()
 	})
 }
