@@ -87,6 +87,14 @@ func (p *Pool) CountHelper(bytes int64) (release func()) {
 	return func() { p.helpers.Add(-bytes) }
 }
 
+// Helpers returns how many bytes CountHelper has taken, or 0 if p is nil.
+func (p *Pool) Helpers() int64 {
+	if p == nil {
+		return 0
+	}
+	return p.helpers.Load()
+}
+
 // InjectExhaustion makes Admit fail regardless of memory use while on is true. It is for fault tests.
 func (p *Pool) InjectExhaustion(on bool) { p.injected.Store(on) }
 

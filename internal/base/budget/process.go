@@ -19,13 +19,14 @@ const collectEvery = time.Second
 // process measures the memory of this process and sets the limit of its garbage collector.
 type process struct {
 	heap, huge int64
+	maxSlack   int64 // The heap may exceed its limit by so much; see collectorLimit.
 	limit      int64 // limit is the value that was last set.
 	collected  time.Time
 	samples    []metrics.Sample
 }
 
 func newProcess(memory int64) *process {
-	p := &process{huge: host.UseHugePages(hugeLimit(memory))}
+	p := &process{huge: host.UseHugePages(hugeLimit(memory)), maxSlack: memory / 8}
 	p.heap = heapLimit(memory) - p.huge
 	for _, name := range []string{"/gc/heap/live:bytes", "/memory/classes/heap/stacks:bytes", "/gc/cycles/total:gc-cycles",
 		"/memory/classes/total:bytes", "/memory/classes/heap/released:bytes"} {
@@ -44,12 +45,19 @@ func (p *process) measure(helpers int64) usage {
 	if !atoll.Invariants { // The race detector's memory does not count against the budget.
 		u.offHeap += max(unreclaimable()-(value(3)-value(4))-p.huge, 0)
 	}
-	limit := max(p.heap-u.offHeap, p.heap/2)
+	limit := p.collectorLimit(u)
 	if d := limit - p.limit; d > p.heap/64 || -d > p.heap/64 {
 		p.limit = limit
 		debug.SetMemoryLimit(limit)
 	}
 	return u
+}
+
+// collectorLimit returns the limit for the garbage collector. It rises when the live heap leaves less than a quarter
+// free, because the collector would otherwise run without pause.
+func (p *process) collectorLimit(u usage) int64 {
+	limit := max(p.heap-u.offHeap, p.heap/2)
+	return limit + min(max(2*(u.live-limit*3/4), 0), p.maxSlack)
 }
 
 func (p *process) collect() {

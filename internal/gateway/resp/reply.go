@@ -62,7 +62,7 @@ var errorTexts = []struct {
 	{atoll.ErrClosed, "TRYAGAIN the database was closed"},
 	{errSwapped, "TRYAGAIN databases were swapped or renamed meanwhile"},
 	{atoll.ErrNoSpace, "OOM no space left"},
-	{db.ErrMemory, "OOM the command needs more memory than the server's budget allows; do it in parts, or raise --memory"},
+	{db.ErrMemory, "OOM the command needs more memory than the server's budget has left; do it in parts, or raise --memory"},
 	{atoll.ErrUnavailable, "TRYAGAIN the database is not available"},
 	{atoll.ErrBusy, "TRYAGAIN the database is busy"},
 	{atoll.ErrTimeout, "TRYAGAIN the database did not answer in time"},

@@ -450,6 +450,7 @@ func (c *conn) lcs(tx *db.Tx, a [][]byte) {
 	}
 	var x, y []byte
 	if cells := (n1 + 1) * (n2 + 1); 4*cells <= min(maxBulk, int64(tx.MaxBytes())) {
+		tx.Reserve(int(4 * cells))
 		x, y = tx.Part(a[1], 0, n1), tx.Part(a[2], 0, n2)
 	} else if 4*cells <= maxBulk {
 		c.err(db.ErrMemory)

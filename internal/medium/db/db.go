@@ -136,6 +136,7 @@ func (tx *Tx) Unit() {
 	tx.cold = max(tx.cold-1, 0)
 	if tx.txn == nil && !tx.tentative {
 		tx.usage = usage{}
+		tx.releaseClaim()
 	}
 	tx.Next()
 }
@@ -152,6 +153,7 @@ func (tx *Tx) Leave() Mark {
 	}
 	tx.closeIdle()
 	tx.forget()
+	tx.releaseClaim()
 	tx.scheduler, tx.lowerLimit = nil, 0
 	tx.db.turn.Unlock()
 	return mark

@@ -9,10 +9,11 @@ import (
 
 // A unit's changes stay in memory until they are one batch, and some commands gather elements before they use them.
 // Both count against one limit. What exceeds it is aborted by a panic, which ends in Whole, Reading or Txn.Run. So
-// only work that can be rolled back, or that changes nothing, is limited.
+// only work that can be rolled back, or that changes nothing, is limited. Units of different databases run at the same
+// time, so the large ones also share that limit.
 
 // ErrMemory says that a command would have needed too much memory, and has changed nothing.
-var ErrMemory = fmt.Errorf("the command needs more memory than the server's budget allows; do it in parts, or raise --memory: %w",
+var ErrMemory = fmt.Errorf("the command needs more memory than the server's budget has left; do it in parts, or raise --memory: %w",
 	atoll.ErrTooLarge)
 
 // Aborted is the value of the panic that ends limited work. Whoever recovers it must end the unit with Err.
@@ -29,6 +30,9 @@ const (
 
 // elementCost is about what a gathered element takes beside its bytes.
 const elementCost = 48
+
+// claimStep is how much a unit may take without a claim, and the step by which its claim grows.
+const claimStep = 256 << 10
 
 // usage is the memory that counts against the limit.
 type usage struct {
@@ -55,6 +59,12 @@ func (tx *Tx) Hold(bytes int) {
 	tx.Step(1)
 }
 
+// Reserve counts working memory that the command is about to allocate, and may abort it.
+func (tx *Tx) Reserve(bytes int) {
+	tx.usage.gathered += bytes
+	tx.checkLimit(0)
+}
+
 // holdChange counts the bytes of a changed record, and may abort the unit.
 func (tx *Tx) holdChange(bytes int) {
 	if tx.usage.mode == limitChanges {
@@ -66,8 +76,33 @@ func (tx *Tx) holdChange(bytes int) {
 // checkLimit aborts work that is over the limit, after it has taken up a value of so many bytes.
 func (tx *Tx) checkLimit(value int) {
 	u := &tx.usage
-	if u.largest = max(u.largest, value); max(u.changed-u.largest, 0)+max(u.gathered-u.largest, 0) > tx.MaxBytes() {
+	u.largest = max(u.largest, value)
+	bytes := max(u.changed-u.largest, 0) + max(u.gathered-u.largest, 0)
+	if bytes > tx.MaxBytes() || tx.Abortable() && !tx.claim(bytes) {
 		tx.Abort(ErrMemory)
+	}
+}
+
+// claim raises the unit's claim, unless the units of all databases would then exceed their limit. Helper processes lower
+// that limit, to no less than a quarter. Snapshots claim nothing, since their readers stream.
+func (tx *Tx) claim(bytes int) bool {
+	if bytes <= tx.claimed+claimStep || tx != &tx.db.tx && tx.txn == nil {
+		return true
+	}
+	m, more := tx.db.memory, int64(bytes-tx.claimed)
+	if m.claimed.Add(more) > max(int64(m.unit)-m.pool.Helpers()/2, int64(m.unit)/4) {
+		m.claimed.Add(-more)
+		return false
+	}
+	tx.claimed = bytes
+	return true
+}
+
+// releaseClaim ends the unit's claim.
+func (tx *Tx) releaseClaim() {
+	if tx.claimed > 0 {
+		tx.db.memory.claimed.Add(-int64(tx.claimed))
+		tx.claimed = 0
 	}
 }
 

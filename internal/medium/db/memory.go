@@ -20,7 +20,9 @@ type Memory struct {
 	users   atomic.Int64
 	open    sync.Map // the users, *DB as keys
 
-	unit int // A unit may take so many bytes (limit.go).
+	unit    int          // A unit may take so many bytes, and so may all units together (limit.go).
+	claimed atomic.Int64 // The running units have claimed so many.
+	pool    *budget.Pool // This may be nil.
 
 	imports *budget.Share // for the records that bulk loads sort
 }
@@ -38,7 +40,7 @@ func NewMemory(bytes int64) *Memory {
 func MemoryFrom(p *budget.Pool) *Memory {
 	records := p.Share(budget.Records)
 	m := &Memory{index: pebblefs.NewMemory(p.Share(budget.DatabaseIndex), p.Share(budget.Memtables)),
-		records: records.Ceiling() / 32, known: records.Ceiling() / 7, imports: p.Share(budget.Imports)}
+		records: records.Ceiling() / 32, known: records.Ceiling() / 7, imports: p.Share(budget.Imports), pool: p}
 	m.unit = int(p.Share(budget.Memtables).Ceiling() * 9 / 4) // This is half of the pool's usable memory.
 	records.SetCache(shelves{m})
 	return m

@@ -48,6 +48,7 @@ type Tx struct {
 	work       int64 // see DB.Work
 	scheduler  Scheduler
 	lowerLimit int // This replaces DB.maxUnitBytes unless it is 0.
+	claimed    int // The unit has added so many bytes to Memory.claimed.
 	steps      int // These steps were done since the last Yield.
 
 	firstRow firstRow

@@ -120,6 +120,9 @@ func (t *Txn) Run(fn func(*Tx) error) error {
 	if err := t.fits(); err != nil {
 		return err
 	}
+	if !t.tx.claim(t.tx.size - t.tx.usage.largest) {
+		return ErrMemory
+	}
 	t.tx.Unit()
 	t.tx.now, t.tx.usage.earlier = t.db.clock(), t.tx.usage.changed
 	if err := t.tx.limited(limitChanges, func() error { return t.tx.call(fn) }); err != nil {
@@ -187,6 +190,7 @@ func (t *Txn) Commit(ctx context.Context) error {
 		return err
 	}
 	fns := t.fns
+	t.tx.releaseClaim() // The unit that repeats the changes claims them again.
 	mark, err := t.db.inTurn(func(tx *Tx) error {
 		if err := t.fits(); err != nil {
 			return err
@@ -241,6 +245,7 @@ func (t *Txn) end(why error) {
 		t.db.noted = 0
 	}
 	t.over = why
+	t.tx.releaseClaim()
 	t.fns, t.seen, t.missed, t.packed, t.made, t.tx.recs, t.tx.dirty = nil, nil, nil, nil, nil, nil, nil
 	if err := t.snap.Close(); err != nil {
 		t.db.fail(fmt.Errorf("close a snapshot: %w", err))

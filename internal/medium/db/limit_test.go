@@ -1,0 +1,57 @@
+package db_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+// Large commands of different databases share one limit, which helper processes lower. Small commands always run.
+func TestUnitsShareTheLimit(t *testing.T) {
+	pool := budget.New(budget.MinMemory)
+	memory := db.MemoryFrom(pool)
+	t.Cleanup(memory.Close)
+	first, second := openOn(t, vfs.NewMem(), db.Options{Memory: memory}).Enter(), openOn(t, vfs.NewMem(), db.Options{Memory: memory}).Enter()
+	defer second.Leave()
+	limit := first.MaxBytes()
+	want := func(when string, tx *db.Tx, bytes int, fits bool) {
+		tx.Unit()
+		if err := tx.Reading(func() { tx.Reserve(bytes) }); (err == nil) != fits || !fits && !errors.Is(err, db.ErrMemory) {
+			t.Errorf("%s: %v", when, err)
+		}
+	}
+	want("alone", first, limit, true)
+	want("beside a large command", second, 1<<20, false)
+	want("a small command", second, 100<<10, true)
+	want("the next command", first, limit/2, true)
+	want("half each", second, limit/2, true)
+	first.Leave()
+	want("after the other's turn", second, limit, true)
+	defer pool.CountHelper(int64(limit))()
+	want("beside helpers", second, limit*3/4, false)
+}
+
+// An open transaction counts against the limit until it ends.
+func TestTransactionsShareTheLimit(t *testing.T) {
+	memory := db.MemoryFrom(budget.New(budget.MinMemory))
+	t.Cleanup(memory.Close)
+	d := openOn(t, vfs.NewMem(), db.Options{Memory: memory})
+	txn, err := d.Begin(t.Context(), time.Hour)
+	for i := 0; i < 100 && err == nil; i++ {
+		err = txn.Run(func(tx *db.Tx) error { tx.Set([]byte{byte(i)}, db.Raw(make([]byte, 20<<10)), false); return nil })
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	takeAll := func(tx *db.Tx) error { tx.Reserve(tx.MaxBytes()); return nil }
+	beside := d.Update(t.Context(), takeAll)
+	txn.Rollback()
+	if after := d.Update(t.Context(), takeAll); !errors.Is(beside, db.ErrMemory) || after != nil {
+		t.Errorf("%v beside the transaction, and %v after it", beside, after)
+	}
+}
