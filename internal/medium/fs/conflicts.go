@@ -4,13 +4,15 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 )
 
 // Several sessions without the lease can replay their journals after one crash, in any order, because
 // no journal needs a change that another client has built on (F11):
 //
-//   - While other clients are at work, a session's changes of names are durable before they are answered.
+//   - While other clients are at work, a session's changes of names are durable before they are answered
+//     (sharednames.go).
 //   - A client that changes an inode which is in a session's journal first makes it durable, and stores
 //     a conflict. The session then writes that inode through, and its replay leaves the inode out.
 //   - What a session reads or changes of others' files is durable first.
@@ -27,17 +29,12 @@ const (
 	severalWriters = ^uint64(0)
 )
 
-// These are the states of writer.company.
-const (
-	amongOthers = iota // Changes of names are written through.
-	joined             // joined is like amongOthers, but earlier changes may not be durable yet.
-	alone
-)
-
 // writer is what a session without the lease may have in its journal.
 type writer struct {
 	checkpointed atomic.Bool // The session's mount keeps a journal.
 	company      atomic.Int32
+	loneChanges  atomic.Int32 // The session has changed so many names since another client changed or locked something.
+	leaving      sync.Mutex   // Whoever sets company to leaving holds this lock.
 
 	// recoveries.conflicts guards the fields below.
 	round     uint64            // round counts the checkpoints so far.
@@ -250,31 +247,6 @@ func (c *Client) Commit(ctx context.Context, ino uint64) error {
 		return err
 	}
 	return c.f.makeDurable(ctx, ino)
-}
-
-// CommitNames is Commit for a change of names.
-func (c *Client) CommitNames() error {
-	if !c.sharesJournal() || !c.session.checkpointed.Load() || c.session.company.Load() == alone {
-		return nil
-	}
-	if c.repeating() { // Recovered syncs all replayed changes together.
-		return nil
-	}
-	return c.f.syncNames()
-}
-
-// join notifies a session that another client is about to change or lock something.
-func (c *Client) join() error {
-	company := &c.session.company
-	if company.Load() == amongOthers {
-		return nil
-	}
-	company.CompareAndSwap(alone, joined)
-	err := c.f.syncNames()
-	if err == nil {
-		company.CompareAndSwap(joined, amongOthers)
-	}
-	return err
 }
 
 // beginRound forgets what the session's journal no longer has, at the start of a checkpoint.

@@ -354,7 +354,7 @@ func (c *Client) Checkpoint(ctx context.Context, dirty bool, informed func() boo
 		return Checkpoint{}, err
 	}
 	quiet := !s.disturbed.Swap(false)
-	if slices.ContainsFunc(f.clients.all(), func(o *Client) bool { return o != c && o.changing.Load() > 0 }) {
+	if c.othersChanging() {
 		quiet = false
 		s.disturbed.Store(true) // The other client's change may last until the next checkpoint has begun.
 	}
