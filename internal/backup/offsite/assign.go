@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
 	"github.com/atollstore/atoll/internal/primary/mediaset"
@@ -43,6 +44,9 @@ func AssignRules(ctx context.Context, cat *catalog.Catalog) error {
 			_, err := cat.UpdateRemoteCopy(ctx, rec, remote, func(c *catalog.RemoteCopy) { assign(c, ruleOf(cat.State(), remote, rec), now) })
 			if !errors.Is(err, atoll.ErrNotExist) {
 				failure = cmp.Or(failure, err)
+			}
+			if err == nil {
+				progress.From(ctx).Add(progress.Media, 1)
 			}
 		}
 	})

@@ -3,6 +3,7 @@ package offsite
 import (
 	"testing"
 
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
@@ -25,4 +26,14 @@ func TestRuleFollowsSwappedNames(t *testing.T) {
 	wantRules("r", "")
 	v.ok(nil, v.cat.SwapNames(ctx, closed("db0"), closed("db1")))
 	wantRules("", "r")
+}
+
+// Each medium that gets a rule is progress, so that a rule over many media does not time out.
+func TestAssignmentReportsProgress(t *testing.T) {
+	v, ctx := newVault(t, "a", "b", "c"), progress.WithMeter(t.Context())
+	v.ok(v.cat.AddRemoteRule(ctx, catalog.RemoteRule{Name: "r", Remote: "vault", Paths: []string{"a", "b"}, Keep: "daily=1"}))
+	v.ok(nil, AssignRules(ctx, v.cat))
+	if report := progress.From(ctx).Report(); report.Done != 2 {
+		t.Errorf("the report is %v", report)
+	}
 }

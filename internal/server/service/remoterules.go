@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/backup/offsite"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/progress"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cluster/settings"
 )
@@ -187,6 +188,7 @@ func (b *Backend) cancelRuleJobs(ctx context.Context, rule string) error {
 			if _, err := offsite.Cancel(ctx, b.cat, j.ID); err != nil && !errors.Is(err, atoll.ErrNotExist) {
 				return err
 			}
+			progress.From(ctx).Add(progress.Media, 1)
 		}
 	}
 	return nil
