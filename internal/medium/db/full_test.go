@@ -334,6 +334,9 @@ func TestLargeRemovalNeedsSpaceButNoQuota(t *testing.T) {
 		}
 		tx := d.Enter()
 		s.FailAfter(-2)
+		for deadline := time.Now().Add(time.Minute); s.vol.HasSpace(64<<10) && time.Now().Before(deadline); {
+			time.Sleep(time.Millisecond) // The volume measures its free space at intervals.
+		}
 		err = tx.Whole(func() error { return remove(tx) })
 		s.Refill()
 		if tx.Leave(); !errors.Is(err, db.ErrMemory) {
