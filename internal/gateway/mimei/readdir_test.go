@@ -45,7 +45,6 @@ func TestUnreadEntriesKeepToTheirShare(t *testing.T) {
 	share, dir := budget.NewCacheShare(budget.MiMeiListings, memory), tree{directory{n: entries}}
 	s, handles := twoListers(share)
 	for first := 0; first < entries+step; first += step {
-		kept := 0
 		for _, h := range handles {
 			list, err := s.readDir(t.Context(), h, dir, 1, []int{step})
 			if err != nil || len(list) != max(min(step, entries-first), 0) {
@@ -56,8 +55,8 @@ func TestUnreadEntriesKeepToTheirShare(t *testing.T) {
 					t.Fatalf("entry %s, want %s", e.FName, want)
 				}
 			}
-			kept += len(h.file.unread.list)
 		}
+		kept := len(handles[0].file.unread.list) + len(handles[1].file.unread.list)
 		if kept > 100 || share.Used() > memory {
 			t.Fatalf("%d entries are kept, and count %d bytes", kept, share.Used())
 		}

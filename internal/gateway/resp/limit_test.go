@@ -8,8 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/testing/tiertest"
 )
 
 // startWithLimit serves a database whose commands may take so many bytes. It has a key of each type with n elements of a size.
@@ -154,6 +156,9 @@ func TestRepliesInChunks(t *testing.T) {
 
 // A reply allocates its own size, and is not copied as it grows.
 func TestRepliesAreNotCopied(t *testing.T) {
+	if atoll.Invariants {
+		tiertest.NotApplicable(t, "race builds allocate")
+	}
 	addr, _ := start(t, resp.Options{})
 	c, value := dial(t, addr), strings.Repeat("x", 16<<10)
 	c.want("+OK", "SET", "k", value)
