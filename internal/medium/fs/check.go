@@ -169,6 +169,9 @@ func (c *checker) each(kind byte, fn func(k, v []byte) error) error {
 // advance reports records that were read, and counts the checker's memory.
 func (c *checker) advance(records int) error {
 	progress.From(c.ctx).Add(progress.Records, int64(records))
+	if c.memory == nil { // FilesAt uses the checker only to scan.
+		return c.ctx.Err()
+	}
 	const mapEntryBytes = 96
 	entries := len(c.orphans) + len(c.large) + len(c.places) + len(c.sums)
 	c.memory.Set(max(c.memory.Held(), int64(16*cap(c.inodes)+32*cap(c.dirs)+16*cap(c.starts)+mapEntryBytes*entries)))
