@@ -1,6 +1,6 @@
 // Package budget divides a server's memory (--memory) among everything that uses it.
 //
-// A Pool has one Share for each row of the table in table.go. There are three kinds:
+// A Pool has one Share for each row of the table in table.go. There are four kinds:
 //
 //   - Requests hold a Claim on their gateway's share. When that is used up they wait, and
 //     are refused after MaxWait, unless they use WaitUnbounded, as those of NBD do.
@@ -8,6 +8,8 @@
 //     and an equal part in any case. Its writers wait for it to drain its own buffers.
 //   - Caches have no memory of their own. Pool.Run gives them what everything else leaves,
 //     and takes it back when that grows.
+//   - The remainder is for work that is refused at once if it does not fit. It may displace the caches, and nothing else.
+//     Whatever such work fails to count is measured, and so lowers its limit.
 //
 // Memory that no share counts (the catalog, open media, idle connections, background work) is measured. It
 // displaces caches first, then lowers the limits of requests and buffers, and when it leaves nothing,

@@ -87,14 +87,6 @@ func (p *Pool) CountHelper(bytes int64) (release func()) {
 	return func() { p.helpers.Add(-bytes) }
 }
 
-// Helpers returns how many bytes CountHelper has taken, or 0 if p is nil.
-func (p *Pool) Helpers() int64 {
-	if p == nil {
-		return 0
-	}
-	return p.helpers.Load()
-}
-
 // InjectExhaustion makes Admit fail regardless of memory use while on is true. It is for fault tests.
 func (p *Pool) InjectExhaustion(on bool) { p.injected.Store(on) }
 
@@ -144,7 +136,7 @@ func (p *Pool) balance(u usage) time.Duration {
 	if u.cycle >= p.nextCycle {
 		p.nextCycle = u.cycle + 1
 		p.other.Store(max(u.live+u.offHeap-cached-drawn, 0))
-		if p.memory < MinMemory || u.live-cached-drawn <= p.usable || p.oversized() {
+		if p.memory < MinMemory || u.live+p.helpers.Load()-cached-drawn <= p.usable || p.oversized() {
 			p.overSince = time.Time{}
 		} else if p.overSince.IsZero() {
 			p.overSince = time.Now()
@@ -152,6 +144,7 @@ func (p *Pool) balance(u usage) time.Duration {
 		p.exhausted.Store(!p.overSince.IsZero() && time.Since(p.overSince) >= exhaustedAfter)
 	}
 	p.squeeze()
+	p.limitRemainder(drawn)
 	free := max(p.usable-p.other.Load()-drawn, 0)
 	after := int64(0)
 	for i, s := range caches {
@@ -182,12 +175,22 @@ func (p *Pool) squeeze() {
 		step = steps
 	}
 	for _, s := range p.shares {
-		if limit := s.ceiling * step / steps; s.kind != cache && s.name != Memtables && s.limit.Swap(limit) < limit {
+		if limit := s.ceiling * step / steps; s.kind <= buffers && s.name != Memtables && s.limit.Swap(limit) < limit {
 			s.mu.Lock()
 			s.wake()
 			s.mu.Unlock()
 		}
 	}
+}
+
+// limitRemainder lets commands have what is left when the caches are empty, and at least a quarter of their share.
+func (p *Pool) limitRemainder(drawn int64) {
+	s := p.Share(Commands)
+	limit := min(max(p.usable-p.other.Load()-drawn+s.Used(), s.ceiling/4), s.ceiling)
+	if p.memory < MinMemory || p.oversized() {
+		limit = s.ceiling
+	}
+	s.limit.Store(limit)
 }
 
 // oversized reports whether a request is under way that is far larger than its share. Its

@@ -18,7 +18,7 @@ func TestTableFits(t *testing.T) {
 	for _, memory := range []int64{MinMemory, 512 * mib, 1 << 30, 64 << 30} {
 		p, fixed := New(memory), int64(0)
 		for _, s := range p.shares {
-			if s.kind != cache {
+			if s.kind <= buffers {
 				fixed += s.Limit()
 			}
 		}
@@ -93,6 +93,29 @@ func TestRequestLimitsShrinkLast(t *testing.T) {
 			t.Errorf("%d waited, %d went on", waited, len(done))
 		}
 	})
+}
+
+// Commands displace caches, and get no more than everything else leaves, even if they count too little.
+func TestCommandsGetTheRemainder(t *testing.T) {
+	p := New(1 << 30)
+	var blocks greedy
+	p.Share(Blocks).SetCache(&blocks)
+	s := p.Share(Commands)
+	c := s.Claim()
+	if settle(p, p.usable/4); !c.TryWithin(s.Ceiling()) {
+		t.Fatalf("beside full caches, commands have %d of %d bytes", s.Limit(), s.Ceiling())
+	}
+	if settle(p, p.usable/4); blocks.size > p.usable/4+mib {
+		t.Errorf("the cache keeps %d MiB", blocks.size/mib)
+	}
+	c.Set(p.usable / 4)
+	if settle(p, p.usable*3/4); c.TryWithin(c.Held() + mib) {
+		t.Error("a command grows although all memory is in use")
+	}
+	c.Release()
+	if settle(p, p.usable); !c.TryWithin(s.Ceiling() / 4) {
+		t.Error("no command runs while memory is short")
+	}
 }
 
 func TestShort(t *testing.T) {

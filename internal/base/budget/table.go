@@ -15,6 +15,8 @@ const (
 	Remotes        Name = "remotes"
 	Mirrors        Name = "mirrors"
 
+	Commands Name = "commands"
+
 	WriteCache Name = "write-cache"
 	ReadAhead  Name = "read-ahead"
 	Memtables  Name = "memtables"
@@ -48,6 +50,7 @@ const (
 	requests kind = iota
 	buffers
 	cache
+	remainder
 )
 
 type row struct {
@@ -57,7 +60,7 @@ type row struct {
 }
 
 // table has every share, with its limit in percent of the usable memory. Requests and buffers
-// add up to less than 100. Caches divide what is not in use, so theirs are only upper bounds.
+// add up to less than 100. The other kinds get what is not in use, so theirs are only upper bounds.
 func table() []row {
 	return []row{
 		{NBD, requests, 8},
@@ -69,6 +72,8 @@ func table() []row {
 		{HTTP, requests, 6},
 		{Remotes, requests, 5}, // This covers pages on their way to or from a store.
 		{Mirrors, requests, 3}, // This covers pages on their way to or from another cluster.
+
+		{Commands, remainder, 50}, // This covers what large commands of databases gather and change.
 
 		{WriteCache, buffers, 12}, // Volumes and file systems share this cache.
 		{ReadAhead, buffers, 4},

@@ -99,7 +99,7 @@ func (d *device) next(buf []byte) []byte {
 func (d *device) read() {
 	small, spare := make([]byte, smallRequest), d.intake.share.Claim()
 	defer spare.Release()
-	for idle := d.idle.Load(); idle <= minIdle || idle <= d.maxIdle && spare.TrySpare(maxMessage); idle = d.idle.Load() {
+	for idle := d.idle.Load(); idle < minIdle || idle <= d.maxIdle && spare.TrySpare(maxMessage); idle = d.idle.Load() {
 		d.idle.Add(1)
 		d.awaitRoom()
 		buf := d.buffers.Get().(*[]byte)

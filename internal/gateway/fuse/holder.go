@@ -17,6 +17,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/gateway/fuse/standby"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -27,16 +28,16 @@ import (
 
 // A holder is started with these descriptors. It sends all but the first two.
 const (
-	holderListener = 3 + iota
-	holderMarker   // For a standby, this is the socket of the server's noticeProxy.
-	holderDevice
-	holderLocks
-	holderState   // This file contains a heldState in JSON.
-	holderJournal // This is a placeholder if there is no journal.
+	holderListener = 3
+	holderMarker   = standby.Socket // For a standby, this is the socket of the server's noticeProxy.
+	holderDevice   = standby.Device
+	holderLocks    = 6
+	holderState    = 7 // This file contains a heldState in JSON.
+	holderJournal  = 8 // This is a placeholder if there is no journal.
 )
 
-// HolderBytes is about how much memory a holder has that it does not share with its server.
-const HolderBytes = 8 << 20
+// HolderBytes is about how much memory a standby has that it does not share with its server.
+const HolderBytes = 2 << 20
 
 const (
 	// holderWait bounds a step of the exchange with a holder.
@@ -149,7 +150,7 @@ func RunHolder(ctx context.Context) error {
 		return err
 	}
 	if s.Ticket == nil {
-		if !awaitCrash(ctx, s.Minor) {
+		if !awaitCrash(s.Minor) {
 			return nil
 		}
 		s.Until = time.Now().Add(fs.MaxPause)

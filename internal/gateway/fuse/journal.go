@@ -117,7 +117,7 @@ type journal struct {
 	mem     []byte
 	header  *journalHeader
 	due     chan struct{}               // due signals that a checkpoint is needed early.
-	standby *standby                    // standby is nil if no holder stands by.
+	standby *standbyProcess             // standby is nil if no holder stands by.
 	proxy   atomic.Pointer[noticeProxy] // proxy is the standby's, if that is to write notices.
 
 	mu        sync.Mutex

@@ -6,17 +6,13 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/gateway/fuse/standby"
 )
 
 // A notice about a name or about data waits in the kernel, unkillably, for the requests that hold the directory or
 // a page. A server that was killed meanwhile could neither answer those nor exit. So its standby holder writes such
-// notices. Each packet between the two has the number of a call, and then the notice or its error number.
-
-const (
-	proxyHeader = 8
-	// maxProxyPacket holds a notice with the longest name.
-	maxProxyPacket = 4096
-)
+// notices.
 
 // noticeProxy is a server's end of the socket to its standby.
 type noticeProxy struct {
@@ -61,7 +57,7 @@ func (c *pendingCalls) end(call uint64, errno unix.Errno) {
 	}
 }
 
-// newNoticeProxy returns a proxy, and the socket for serveNotices, which the caller closes.
+// newNoticeProxy returns a proxy, and the standby's socket, which the caller closes.
 func newNoticeProxy() (*noticeProxy, int, error) {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -70,11 +66,11 @@ func newNoticeProxy() (*noticeProxy, int, error) {
 	p := &noticeProxy{socket: os.NewFile(uintptr(ends[0]), "holder"), ended: make(chan struct{})}
 	go func() {
 		defer close(p.ended)
-		for packet := make([]byte, proxyHeader+4); ; {
+		for packet := make([]byte, standby.Header+4); ; {
 			if _, err := p.socket.Read(packet); err != nil {
 				return
 			}
-			p.calls.end(binary.NativeEndian.Uint64(packet), unix.Errno(binary.NativeEndian.Uint32(packet[proxyHeader:])))
+			p.calls.end(binary.NativeEndian.Uint64(packet), unix.Errno(binary.LittleEndian.Uint32(packet[standby.Header:])))
 		}
 	}()
 	return p, ends[1], nil
@@ -97,21 +93,6 @@ func (p *noticeProxy) write(notice []byte) (errno unix.Errno, ok bool) {
 		return errno, true
 	case <-p.ended:
 		return 0, false
-	}
-}
-
-// serveNotices is the standby's end of a noticeProxy. Its goroutines end with the process.
-func serveNotices(socket *os.File, dev *device) {
-	for buf := make([]byte, maxProxyPacket); ; {
-		n, err := socket.Read(buf)
-		if err != nil || n < proxyHeader {
-			return
-		}
-		packet := append([]byte(nil), buf[:n]...)
-		go func() {
-			errno := dev.write(packet[proxyHeader:], nil)
-			_, _ = socket.Write(binary.NativeEndian.AppendUint32(packet[:proxyHeader], uint32(errno))) // The server may have died.
-		}()
 	}
 }
 

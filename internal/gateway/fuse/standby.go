@@ -1,23 +1,18 @@
 package fuse
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"os/exec"
-	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/gateway/fuse/standby"
 )
 
-// dyingWait is how long a killed server may take to exit. One of its threads may wait for its own
-// mount, which then has to end.
-const dyingWait = 10 * time.Second
-
-// standby is a holder that waits for its server to die.
-type standby struct {
+// standbyProcess is a holder that waits for its server to die.
+type standbyProcess struct {
 	holder *exec.Cmd
 	proxy  *noticeProxy // The holder learns of this process's end when the proxy's socket closes.
 	socket string
@@ -54,13 +49,14 @@ func (p *Paused) Guard(holder *exec.Cmd, socket string) error {
 	if err == nil {
 		defer unix.Close(locks)
 		copied := &Paused{dir: p.dir, minor: p.minor, dev: p.dev, locks: locks, fence: p.fence, journal: j, marker: watched}
+		holder.Env = append(holder.Environ(), standby.Environment()...)
 		err = copied.startHolder(holder, socket)
 	}
 	if err != nil {
 		proxy.close()
 		return err
 	}
-	s := &standby{holder, proxy, socket, make(chan struct{})}
+	s := &standbyProcess{holder, proxy, socket, make(chan struct{})}
 	go func() {
 		_ = holder.Wait() // The holder is normally killed, so an error is expected.
 		close(s.exited)
@@ -89,45 +85,14 @@ func (j *journal) stopStandby() {
 	_ = os.Remove(s.socket)
 }
 
-// awaitCrash blocks a standby until its server has died. It reports whether the mount can be recovered then. It does
-// not poll the device, which would wake it for every request.
-func awaitCrash(ctx context.Context, minor int) bool {
-	socket, err := unix.Dup(holderMarker)
-	if err != nil || unix.SetNonblock(socket, true) != nil {
-		return false
-	}
-	go serveNotices(os.NewFile(uintptr(socket), "server"), newDevice(endpoint{fd: holderDevice}, 0))
-	server, alive := os.Getppid(), time.Now()
-	for {
-		n, err := unix.Poll([]unix.PollFd{{Fd: holderMarker}}, 1000)
-		switch {
-		case n > 0:
-			j, err := openJournal(holderJournal)
-			recoverable := err == nil && j.replayable() != nil
-			if !recoverable {
-				_ = cutDevice(holderDevice, minor) // There is nowhere to report an error.
-			}
-			return recoverable
-		case ctx.Err() != nil, err != nil && err != unix.EINTR:
-			return false
-		case !dying(server):
-			alive = time.Now()
-		case time.Since(alive) > dyingWait:
-			_ = cutDevice(holderDevice, minor) // There is nowhere to report an error.
-			return false
+// awaitCrash blocks a standby until its server has died. It reports whether the mount can be recovered then, and
+// otherwise ends it.
+func awaitCrash(minor int) bool {
+	if standby.Wait() {
+		if j, err := openJournal(holderJournal); err == nil && j.replayable() != nil {
+			return true
 		}
 	}
-}
-
-// dying reports whether a process has been killed or has begun to exit.
-func dying(pid int) bool {
-	const flagsField, signalsField, exiting = 6, 28, 4 // Fields count from after the name; 4 is PF_EXITING.
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
-	if len(fields) <= signalsField {
-		return false
-	}
-	flags, _ := strconv.ParseUint(fields[flagsField], 10, 64)
-	pending, _ := strconv.ParseUint(fields[signalsField], 10, 64)
-	return flags&exiting != 0 || pending&(1<<(unix.SIGKILL-1)) != 0
+	_ = cutDevice(holderDevice, minor) // There is nowhere to report an error.
+	return false
 }

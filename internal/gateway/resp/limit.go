@@ -118,7 +118,7 @@ func (c *conn) claimChunks(value int) {
 	m.largest = max(m.largest, value)
 	size, abortable := c.buffered()+value+chunkBytes, m.tx != nil && m.tx.Abortable()
 	streamed := abortable && m.streams && size-m.largest > min(streamBytes, m.tx.MaxBytes()) && c.plain() && !c.closed
-	if abortable && !streamed && size-m.largest > m.tx.MaxBytes() {
+	if abortable && !streamed && size-m.largest > m.tx.SpareBytes() {
 		m.tx.Abort(db.ErrMemory)
 	}
 	if m.stop == nil && !c.closed {

@@ -49,6 +49,9 @@ func (c *conn) sortArgs(a [][]byte) (o sorting, ok bool) {
 	return o, true
 }
 
+// itemBytes is the size of an item.
+const itemBytes = 64
+
 // item is an element with what it is sorted by.
 type item struct {
 	name   []byte
@@ -134,7 +137,11 @@ func (c *conn) items(tx *db.Tx, key []byte, left *allowance) (items []item, kind
 		items = append(items, item{name: name})
 		return left.take(name)
 	}
-	kind = tx.Kind(key)
+	if kind = tx.Kind(key); kind == db.List || kind == db.Set || kind == db.ZSet {
+		n, _ := tx.Len(kind, key) // The key is of this kind.
+		tx.Reserve(int(n) * itemBytes)
+		items = make([]item, 0, n)
+	}
 	switch kind {
 	case db.None:
 	case db.List:

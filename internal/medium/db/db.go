@@ -136,7 +136,7 @@ func (tx *Tx) Unit() {
 	tx.cold = max(tx.cold-1, 0)
 	if tx.txn == nil && !tx.tentative {
 		tx.usage = usage{}
-		tx.releaseClaim()
+		tx.claimed.Release()
 	}
 	tx.Next()
 }
@@ -153,7 +153,7 @@ func (tx *Tx) Leave() Mark {
 	}
 	tx.closeIdle()
 	tx.forget()
-	tx.releaseClaim()
+	tx.claimed.Release()
 	tx.scheduler, tx.lowerLimit = nil, 0
 	tx.db.turn.Unlock()
 	return mark

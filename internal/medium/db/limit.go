@@ -83,28 +83,23 @@ func (tx *Tx) checkLimit(value int) {
 	}
 }
 
-// claim raises the unit's claim, unless the units of all databases would then exceed their limit. Helper processes lower
-// that limit, to no less than a quarter. Snapshots claim nothing, since their readers stream.
+// claim raises the unit's claim, unless the units of all databases would then exceed their share. Snapshots claim
+// nothing, since their readers stream.
 func (tx *Tx) claim(bytes int) bool {
-	if bytes <= tx.claimed+claimStep || tx != &tx.db.tx && tx.txn == nil {
+	if int64(bytes) <= tx.claimed.Held()+claimStep || tx != &tx.db.tx && tx.txn == nil {
 		return true
 	}
-	m, more := tx.db.memory, int64(bytes-tx.claimed)
-	if m.claimed.Add(more) > max(int64(m.unit)-m.pool.Helpers()/2, int64(m.unit)/4) {
-		m.claimed.Add(-more)
-		return false
+	if tx.claimed.Held() == 0 {
+		tx.claimed = tx.db.memory.commands.Claim()
 	}
-	tx.claimed = bytes
-	return true
+	return tx.claimed.TryWithin(int64(bytes))
 }
 
-// releaseClaim ends the unit's claim.
-func (tx *Tx) releaseClaim() {
-	if tx.claimed > 0 {
-		tx.db.memory.claimed.Add(-int64(tx.claimed))
-		tx.claimed = 0
-	}
-}
+// lowerClaim gives back what the unit has claimed beyond so many bytes.
+func (tx *Tx) lowerClaim(bytes int) { tx.claimed.Set(min(tx.claimed.Held(), int64(max(bytes, 0)))) }
+
+// SpareBytes is MaxBytes, or less while the server is short of memory.
+func (tx *Tx) SpareBytes() int { return min(tx.MaxBytes(), int(tx.db.memory.commands.Limit())) }
 
 // exemptString lets the pieces of a long string count as one value.
 func (tx *Tx) exemptString(bytes int64) {

@@ -11,7 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-// Large commands of different databases share one limit, which helper processes lower. Small commands always run.
+// Large commands of different databases share one limit. Small commands always run.
 func TestUnitsShareTheLimit(t *testing.T) {
 	pool := budget.New(budget.MinMemory)
 	memory := db.MemoryFrom(pool)
@@ -32,8 +32,8 @@ func TestUnitsShareTheLimit(t *testing.T) {
 	want("half each", second, limit/2, true)
 	first.Leave()
 	want("after the other's turn", second, limit, true)
-	defer pool.CountHelper(int64(limit))()
-	want("beside helpers", second, limit*3/4, false)
+	pool.Share(budget.Commands).Resize(int64(limit / 2))
+	want("while memory is short", second, limit*3/4, false)
 }
 
 // An open transaction counts against the limit until it ends.
@@ -53,5 +53,21 @@ func TestTransactionsShareTheLimit(t *testing.T) {
 	txn.Rollback()
 	if after := d.Update(t.Context(), takeAll); !errors.Is(beside, db.ErrMemory) || after != nil {
 		t.Errorf("%v beside the transaction, and %v after it", beside, after)
+	}
+}
+
+// An open transaction does not go on claiming what one of its calls has gathered.
+func TestTransactionsReturnGatheredMemory(t *testing.T) {
+	pool := budget.New(budget.MinMemory)
+	memory := db.MemoryFrom(pool)
+	t.Cleanup(memory.Close)
+	txn, err := openOn(t, vfs.NewMem(), db.Options{Memory: memory}).Begin(t.Context(), time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer txn.Rollback()
+	err = txn.Run(func(tx *db.Tx) error { tx.Reserve(tx.MaxBytes()); return nil })
+	if used := pool.Share(budget.Commands).Used(); err != nil || used > 1<<20 {
+		t.Errorf("%d bytes stay claimed: %v", used, err)
 	}
 }

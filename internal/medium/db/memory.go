@@ -20,9 +20,7 @@ type Memory struct {
 	users   atomic.Int64
 	open    sync.Map // the users, *DB as keys
 
-	unit    int          // A unit may take so many bytes, and so may all units together (limit.go).
-	claimed atomic.Int64 // The running units have claimed so many.
-	pool    *budget.Pool // This may be nil.
+	commands *budget.Share // The running units claim their memory here (limit.go).
 
 	imports *budget.Share // for the records that bulk loads sort
 }
@@ -33,15 +31,14 @@ type Memory struct {
 func NewMemory(bytes int64) *Memory {
 	index := pebblefs.NewMemory(budget.NewCacheShare(budget.DatabaseIndex, bytes/2), budget.NewShare(budget.Memtables, bytes*3/8))
 	return &Memory{index: index, records: bytes / 24, shelves: bytes / 4, known: bytes * 3 / 16,
-		imports: budget.NewCacheShare(budget.Imports, bytes/4), unit: 1 << 30}
+		imports: budget.NewCacheShare(budget.Imports, bytes/4), commands: budget.NewShare(budget.Commands, 1<<30)}
 }
 
 // MemoryFrom returns memory that draws on the shares of a pool. Shelves have only what is lent.
 func MemoryFrom(p *budget.Pool) *Memory {
 	records := p.Share(budget.Records)
 	m := &Memory{index: pebblefs.NewMemory(p.Share(budget.DatabaseIndex), p.Share(budget.Memtables)),
-		records: records.Ceiling() / 32, known: records.Ceiling() / 7, imports: p.Share(budget.Imports), pool: p}
-	m.unit = int(p.Share(budget.Memtables).Ceiling() * 9 / 4) // This is half of the pool's usable memory.
+		records: records.Ceiling() / 32, known: records.Ceiling() / 7, imports: p.Share(budget.Imports), commands: p.Share(budget.Commands)}
 	records.SetCache(shelves{m})
 	return m
 }

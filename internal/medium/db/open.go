@@ -80,7 +80,7 @@ func open(ctx context.Context, vol *volume.Volume, o Options, openIndex func(peb
 		db.memory = NewMemory(96 << 20)
 		defer db.memory.Close() // the index keeps a reference
 	}
-	db.pointDeletes, db.maxUnitBytes = cmp.Or(o.MaxPointDeletes, sweepPoints), cmp.Or(o.MaxUnitBytes, db.memory.unit)
+	db.pointDeletes, db.maxUnitBytes = cmp.Or(o.MaxPointDeletes, sweepPoints), cmp.Or(o.MaxUnitBytes, int(db.memory.commands.Ceiling()))
 	table := db.memory.index.MinMemtable() // for what is read from a version's log
 	db.giveTable = func() {}
 	if !db.version {

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 )
 
 // Tx is what commands run on: the database during a turn, or a transaction's own
@@ -47,9 +48,9 @@ type Tx struct {
 
 	work       int64 // see DB.Work
 	scheduler  Scheduler
-	lowerLimit int // This replaces DB.maxUnitBytes unless it is 0.
-	claimed    int // The unit has added so many bytes to Memory.claimed.
-	steps      int // These steps were done since the last Yield.
+	lowerLimit int          // This replaces DB.maxUnitBytes unless it is 0.
+	claimed    budget.Claim // This is the unit's part of Memory.commands.
+	steps      int          // These steps were done since the last Yield.
 
 	firstRow firstRow
 	gaps     gaps

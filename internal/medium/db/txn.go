@@ -123,6 +123,7 @@ func (t *Txn) Run(fn func(*Tx) error) error {
 	if !t.tx.claim(t.tx.size - t.tx.usage.largest) {
 		return ErrMemory
 	}
+	defer func() { t.tx.lowerClaim(t.tx.size - t.tx.usage.largest) }() // What fn has gathered is gone.
 	t.tx.Unit()
 	t.tx.now, t.tx.usage.earlier = t.db.clock(), t.tx.usage.changed
 	if err := t.tx.limited(limitChanges, func() error { return t.tx.call(fn) }); err != nil {
@@ -190,7 +191,6 @@ func (t *Txn) Commit(ctx context.Context) error {
 		return err
 	}
 	fns := t.fns
-	t.tx.releaseClaim() // The unit that repeats the changes claims them again.
 	mark, err := t.db.inTurn(func(tx *Tx) error {
 		if err := t.fits(); err != nil {
 			return err
@@ -201,6 +201,7 @@ func (t *Txn) Commit(ctx context.Context) error {
 		if t.conflict(tx) {
 			return fmt.Errorf("commit: %w", atoll.ErrConflict)
 		}
+		t.end(ErrTxDone) // The unit that repeats the changes needs the memory.
 		return tx.Whole(func() error {
 			for _, fn := range fns {
 				tx.usage.gathered = 0
@@ -245,8 +246,9 @@ func (t *Txn) end(why error) {
 		t.db.noted = 0
 	}
 	t.over = why
-	t.tx.releaseClaim()
+	t.tx.claimed.Release()
 	t.fns, t.seen, t.missed, t.packed, t.made, t.tx.recs, t.tx.dirty = nil, nil, nil, nil, nil, nil, nil
+	t.tx.order, t.tx.spare, t.tx.blank = nil, nil, nil
 	if err := t.snap.Close(); err != nil {
 		t.db.fail(fmt.Errorf("close a snapshot: %w", err))
 	}

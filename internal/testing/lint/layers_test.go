@@ -104,6 +104,8 @@ var layers = map[string]int{
 
 	"internal/gateway/curve": 9,
 
+	"internal/gateway/fuse/standby": 0,
+
 	"internal/gateway/fuse":  9,
 	"internal/gateway/resp":  9,
 	"internal/gateway/http":  9,

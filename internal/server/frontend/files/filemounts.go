@@ -590,6 +590,11 @@ func (f *Mounts) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*atol
 		}
 		return nil, api.WithHint(fmt.Errorf("mount on %s: %s is mounted there: %w", m.Dir, old.Name, atoll.ErrExist), "atoll umount "+m.Dir)
 	}
+	if limit := f.env.Memory.MaxMounts(); len(f.by) >= limit {
+		f.mu.Unlock()
+		return nil, api.WithHint(fmt.Errorf("mount on %s: the server's memory allows %d mounts: %w", m.Dir, limit, atoll.ErrUnavailable),
+			"unmount one, raise --memory, or mount with --client")
+	}
 	f.by[m.Dir] = m
 	f.mu.Unlock()
 	now, err := f.attach(ctx, m, nil)

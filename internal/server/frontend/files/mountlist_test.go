@@ -4,13 +4,16 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/budget"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
+	"github.com/atollstore/atoll/internal/server/frontend"
 )
 
 // A call that repeats a running one succeeds only once the mount is in the stored list. Until then the
@@ -52,5 +55,17 @@ func TestRemountDuringStopKeepsTheList(t *testing.T) {
 	}
 	if list, err := os.ReadFile(filepath.Join(f.opts.Dir, mountsFile)); !strings.Contains(string(list), m.Dir) {
 		t.Errorf("the next start would not mount it: %s, %v", list, err)
+	}
+}
+
+func TestMountsAreLimitedByMemory(t *testing.T) {
+	f := New(Config{})
+	f.env = &frontend.Env{Memory: budget.New(budget.MinMemory)}
+	for i := range 22 {
+		f.by["/mnt/"+strconv.Itoa(i)] = newFileMount(mountRecord{})
+	}
+	_, err := f.MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: "/mnt/more"})
+	if !errors.Is(err, atoll.ErrUnavailable) || !strings.Contains(err.Error(), "allows 22 mounts") || len(f.by) != 22 {
+		t.Errorf("with %d mounts: %v", len(f.by), err)
 	}
 }
