@@ -49,8 +49,8 @@ func (c *conn) sortArgs(a [][]byte) (o sorting, ok bool) {
 	return o, true
 }
 
-// itemBytes is the size of an item.
-const itemBytes = 64
+// sortItemBytes is the size of an item.
+const sortItemBytes = 64
 
 // item is an element with what it is sorted by.
 type item struct {
@@ -139,7 +139,7 @@ func (c *conn) items(tx *db.Tx, key []byte, left *allowance) (items []item, kind
 	}
 	if kind = tx.Kind(key); kind == db.List || kind == db.Set || kind == db.ZSet {
 		n, _ := tx.Len(kind, key) // The key is of this kind.
-		tx.Reserve(int(n) * itemBytes)
+		tx.Reserve(int(n) * sortItemBytes)
 		items = make([]item, 0, n)
 	}
 	switch kind {
