@@ -56,6 +56,9 @@ type DB struct {
 
 	bulkLoads int // that have finished
 
+	longTurn atomic.Bool  // TryEnter has waited in vain since the last turn began.
+	spins    atomic.Int64 // This counts the waits of TryEnter.
+
 	failure atomic.Pointer[error]
 	durable atomic.Uint64 // the last batch that is on all copies
 	groups  struct {
@@ -97,31 +100,42 @@ const (
 func (db *DB) Enter() *Tx {
 	db.index.AwaitQueued() // A turn that met the batch would keep others waiting.
 	db.turn.Lock()
-	return db.entered()
+	return db.entered(false)
 }
 
 // TryEnter is Enter for those who cannot wait long: it returns nil when the turn is
 // not free for about a millisecond, as while a version is taken, or when the index has stalled.
+// Only the first caller waits for a long turn. Walks in the new turn never wait for a stalled index.
 func (db *DB) TryEnter() *Tx {
-	if db.index.QueuedFor() > queueStall {
+	if db.index.QueuedFor() > queueStall || !db.turn.TryLock() && !db.spinForTurn() {
 		return nil
 	}
-	if db.turn.TryLock() {
-		return db.entered()
+	return db.entered(true)
+}
+
+// spinForTurn reports whether it has got the turn.
+func (db *DB) spinForTurn() bool {
+	if db.longTurn.Load() {
+		return false
 	}
+	db.spins.Add(1)
 	const maxTries = 20000 // A simulated clock stands still while a goroutine spins.
 	for begun, tries := time.Now(), 0; time.Since(begun) < time.Millisecond && tries < maxTries; tries++ {
 		runtime.Gosched()
 		if db.turn.TryLock() {
-			return db.entered()
+			return true
 		}
 	}
-	return nil
+	db.longTurn.Store(true)
+	return false
 }
 
-func (db *DB) entered() *Tx {
+func (db *DB) entered(impatient bool) *Tx {
+	if db.longTurn.Load() {
+		db.longTurn.Store(false)
+	}
 	tx := &db.tx
-	tx.now = db.clock()
+	tx.now, tx.impatient = db.clock(), impatient
 	tx.Unit()
 	return tx
 }

@@ -37,7 +37,7 @@ type pair struct {
 func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 	it := &iter{tx: tx, back: back}
 	if len(tx.dirty) > 0 {
-		if !tx.wrote && tx.txn == nil {
+		if !tx.wrote && tx.txn == nil && !(tx.impatient && tx.MayStall()) {
 			tx.apply(false) // only whole units
 		} else {
 			it.over = tx.pairs(lo, hi, back)

@@ -73,6 +73,20 @@ func (tx *Tx) holdChange(bytes int) {
 	}
 }
 
+// holdRead counts a record of so many bytes that a transaction has read, and so keeps until it ends. If that is too much
+// the transaction cannot commit, since the command may have begun to change a row.
+func (tx *Tx) holdRead(bytes int) {
+	if tx.txn == nil || !tx.Abortable() {
+		return
+	}
+	u := &tx.usage
+	u.largest = max(u.largest, bytes)
+	if kept := tx.size - u.largest; kept > tx.MaxBytes() || !tx.claim(kept) {
+		u.torn = true
+		tx.Abort(ErrMemory)
+	}
+}
+
 // checkLimit aborts work that is over the limit, after it has taken up a value of so many bytes.
 func (tx *Tx) checkLimit(value int) {
 	u := &tx.usage

@@ -71,3 +71,34 @@ func TestTransactionsReturnGatheredMemory(t *testing.T) {
 		t.Errorf("%d bytes stay claimed: %v", used, err)
 	}
 }
+
+// What a call of a transaction reads counts while it runs.
+func TestTransactionReadsAreLimited(t *testing.T) {
+	const n, size, limit = 100, 10 << 10, 256 << 10
+	d, hash := openOn(t, vfs.NewMem(), db.Options{MaxUnitBytes: limit}), []byte("hash")
+	tx := d.Enter()
+	for i := range byte(n) {
+		tx.Set([]byte{i}, db.Raw(make([]byte, size)), false)
+		_, _ = tx.HSet(hash, []byte{i}, db.Raw(make([]byte, size)))
+	}
+	tx.Leave()
+	for name, get := range map[string]func(*db.Tx, []byte) (db.Value, error){
+		"rows":     (*db.Tx).Get,
+		"elements": func(tx *db.Tx, field []byte) (db.Value, error) { return tx.HGet(hash, field) },
+	} {
+		txn, err := d.Begin(t.Context(), time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		read := 0
+		err = txn.Run(func(tx *db.Tx) error {
+			for ; read < n; read++ {
+				_, _ = get(tx, []byte{byte(read)})
+			}
+			return nil
+		})
+		if txn.Rollback(); !errors.Is(err, db.ErrMemory) || read > limit/size+1 {
+			t.Errorf("%s: %v after %d values", name, err, read)
+		}
+	}
+}

@@ -82,3 +82,18 @@ func TestStalledBatchRefusesTurns(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyTheFirstTryWaitsForALongTurn(t *testing.T) {
+	d := openPacking(t, false)
+	for turn := range int64(2) {
+		tx := d.Enter()
+		for range 10 {
+			if d.TryEnter() != nil {
+				t.Fatal("two have the turn")
+			}
+		}
+		if tx.Leave(); d.spins.Load() != turn+1 {
+			t.Errorf("%d waits for %d turns", d.spins.Load(), turn+1)
+		}
+	}
+}

@@ -57,6 +57,13 @@ func (tx *Tx) ApplyLarge() {
 	}
 }
 
+// MayStall reports whether there are changes that the index might not take at once. Snapshot and Reader would wait for
+// that, so a caller that cannot wait needs a scheduler for them.
+func (tx *Tx) MayStall() bool { return len(tx.dirty) > 0 && tx.db.index.MayStall() }
+
+// WholeMayStall is MayStall for Whole, which usually leaves earlier changes in memory.
+func (tx *Tx) WholeMayStall() bool { return tx.MayStall() && !tx.mayShareBatch() }
+
 // batchSteps returns about how much work the next batch is.
 func (tx *Tx) batchSteps() int {
 	if len(tx.dirty) == 0 {

@@ -96,6 +96,36 @@ func (s *Snapshot) Keys(fn func(tx *Tx, kind Kind, name []byte) error) error {
 	return s.keys(s.view.walk([]byte{prefixRow}, []byte{prefixRow + 1}, false), nil, fn)
 }
 
+// KeysOf is Keys for the keys of one kind, in the order of their names. It ends early with its context, even within fn.
+func (s *Snapshot) KeysOf(ctx context.Context, kind Kind, fn func(tx *Tx, name []byte) error) (err error) {
+	defer s.view.SetScheduler(nil)
+	aborted := s.Read(untilDone{ctx, &s.view}, func(tx *Tx) {
+		tx.Names(kind, Bound{}, Bound{}, false, func(name []byte, _ Kind) bool {
+			s.Forget()
+			tx.Next()
+			err = fn(tx, name)
+			return err == nil
+		})
+	})
+	return cmp.Or(aborted, err, s.view.db.Err())
+}
+
+// untilDone aborts a command when a context has ended.
+type untilDone struct {
+	ctx context.Context
+	tx  *Tx
+}
+
+// Yield implements Scheduler.
+func (u untilDone) Yield() {
+	if err := u.ctx.Err(); err != nil {
+		u.tx.Abort(err)
+	}
+}
+
+// Offload implements Scheduler.
+func (untilDone) Offload(work func()) { work() }
+
 // keys is Keys for the rows of an iterator, which it closes. It copies each row's storage key to last, unless that is nil.
 func (s *Snapshot) keys(it *iter, last *[]byte, fn func(tx *Tx, kind Kind, name []byte) error) error {
 	tx := &s.view

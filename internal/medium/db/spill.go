@@ -152,7 +152,9 @@ func (tx *Tx) needsRefill(w *row, changed, staying int64) bool {
 // each old record in the ranges, and puts what stays. The caller marks the row as changed.
 func (tx *Tx) refill(r *rec, count int64, keep func(next *row, p pair), ranges ...keyRange) {
 	w, spiller := r.row, tx.Spiller()
-	spiller.fits = tx.db.hasSpace // The old records go, so a quota must not stand in the way.
+	space := tx.reserveSpace(w, count)
+	defer space.release()
+	spiller.fits = space.fits
 	next := &row{id: tx.newID(r)}
 	for _, k := range ranges {
 		_ = tx.eachChunk(k, func(chunk []pair) error { // It has no other errors than these.
@@ -160,6 +162,7 @@ func (tx *Tx) refill(r *rec, count int64, keep func(next *row, p pair), ranges .
 				keep(next, p)
 				spiller.Step()
 			}
+			space.elements -= int64(len(chunk))
 			return nil
 		})
 	}

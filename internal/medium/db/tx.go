@@ -70,6 +70,7 @@ type Tx struct {
 	appliedSize int    // size when the last batch was made
 	batchSeq    uint64 // This was counters.seq in the last batch.
 
+	impatient     bool   // The turn began with TryEnter.
 	frozen        bool   // it is a snapshot's, and changes nothing
 	purging       bool   // Lookups remove concealed keys.
 	removedFields int    // overdue ones, in this unit
@@ -185,6 +186,7 @@ func (tx *Tx) load(key []byte) *rec {
 	r := tx.newRec(key)
 	r.val, r.stored = val, uint32(len(val))
 	tx.size += len(val)
+	tx.holdRead(len(val))
 	return r
 }
 
@@ -345,6 +347,7 @@ func (tx *Tx) findRow(space byte, name []byte, whole bool) *rec {
 		if tx.txn != nil && !tx.txn.seen[r.key].undone {
 			tx.txn.seen[r.key] = seen{kind: r.row.kind, id: r.row.id}
 		}
+		tx.holdRead(len(val))
 	}
 	r.reveal()
 	if tx.mayBeOverdue(r.row) && !tx.fieldPassed(r.row.expire) {
@@ -562,8 +565,8 @@ func (tx *Tx) batchBytes() (n int) {
 // apply gives what has changed to Pebble as one batch. With sync, the caller has
 // to wait for it, and it is nil if there is nothing to wait for.
 func (tx *Tx) apply(sync bool) *pebble.Batch {
-	if steps := tx.batchSteps(); !sync && tx.scheduler != nil && steps >= offloadSteps {
-		tx.Compute(steps, func() { tx.apply(false) })
+	if !sync && tx.scheduler != nil && (tx.batchSteps() >= offloadSteps || tx.MayStall()) {
+		tx.Compute(offloadSteps, func() { tx.apply(false) })
 		return nil
 	}
 	b := tx.build(sync)

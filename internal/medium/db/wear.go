@@ -70,18 +70,21 @@ func (w *row) records() int64 {
 	return w.count + 2*w.times.count + w.groups()
 }
 
-// rewriteWorn moves the collections that are due. It runs between units.
+// rewriteWorn moves one of the collections that are due, so that no command waits for many. It runs between units.
 func (tx *Tx) rewriteWorn() {
-	due := tx.wear.due
-	tx.wear.due = nil
-	for _, d := range due {
-		tx.wrote = false
-		if r := tx.find(d.row[1], []byte(d.row[2:])); d.group == nil && r.row.id == d.id {
-			tx.rewriteRow(r)
-		} else if d.group != nil && r.row.kind == Stream {
-			if g := (&Entries{tx, r}).Group(d.group); g != nil && g.id == d.id {
-				g.rewrite()
-			}
+	d := tx.wear.due[0]
+	if tx.wear.due = tx.wear.due[1:]; len(tx.wear.due) == 0 {
+		tx.wear.due = nil
+	}
+	if len(tx.db.txns) > 0 { // A transaction has begun since checkWear.
+		return
+	}
+	tx.wrote = false
+	if r := tx.find(d.row[1], []byte(d.row[2:])); d.group == nil && r.row.id == d.id {
+		tx.rewriteRow(r)
+	} else if d.group != nil && r.row.kind == Stream {
+		if g := (&Entries{tx, r}).Group(d.group); g != nil && g.id == d.id {
+			g.rewrite()
 		}
 	}
 }

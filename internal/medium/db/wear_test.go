@@ -229,3 +229,29 @@ func TestChurnKeepsItsCost(t *testing.T) {
 		})
 	}
 }
+
+// Collections that are due together move in one unit each.
+func TestOneRewriteForEachUnit(t *testing.T) {
+	const n = 5
+	tx := openPacking(t, false).Enter()
+	defer tx.Leave()
+	var ids [n]uint64
+	for i := range ids {
+		_, _ = tx.SAdd(elementName(i), []byte("a"))
+		ids[i] = tx.find(0, elementName(i)).row.id
+		tx.wear.add(ids[i], minWaste)
+		_, _ = tx.SAdd(elementName(i), []byte("b"))
+	}
+	for unit := 1; unit <= n; unit++ {
+		tx.Unit()
+		moved := 0
+		for i, id := range ids {
+			if tx.find(0, elementName(i)).row.id != id {
+				moved++
+			}
+		}
+		if moved != unit {
+			t.Fatalf("%d collections have moved after %d units", moved, unit)
+		}
+	}
+}
