@@ -150,12 +150,17 @@ func (r *reply) value(v db.Value, err error) (db.Value, error) {
 	return v, nil
 }
 
-// view runs a read, and repeats it when its reply had to wait for memory.
+// view runs a read within the limit of commands, and repeats it when its reply had to wait for memory.
 func view(ctx context.Context, d *db.DB, fn func(data) error) error {
 	c := chargeOf(ctx)
 	for {
 		r := &reply{charge: c}
-		err := d.View(ctx, func(tx *db.Tx) error { return fn(data{tx, d.Split(), r}) })
+		err := d.View(ctx, func(tx *db.Tx) (err error) {
+			if aborted := tx.Reading(func() { err = fn(data{tx, d.Split(), r}) }); aborted != nil {
+				return aborted
+			}
+			return err
+		})
 		var wanted shortage
 		if !errors.As(err, &wanted) {
 			return err

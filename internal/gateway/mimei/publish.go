@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"hash"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -87,14 +86,8 @@ func (v *Visit) sum(ctx context.Context) (sum []byte, err error) {
 	case v.far != nil:
 		a, err := v.far.ask(ctx, question{Op: opSum})
 		return a.Data, err
-	case v.DB.ReadOnly():
-		err = v.DB.View(ctx, func(tx *db.Tx) error { return sumKeys(tx, h) })
-	default: // on a snapshot, so that others need not wait
-		var tx *db.Txn
-		if tx, err = v.DB.Begin(ctx, time.Hour); err == nil {
-			err = tx.Run(func(tx *db.Tx) error { return sumKeys(tx, h) })
-			tx.Rollback()
-		}
+	default:
+		err = v.DB.Snapshot(ctx, func(ctx context.Context, s *db.Snapshot) error { return sumKeys(ctx, s, h) })
 	}
 	return h.Sum(nil), err
 }
@@ -108,18 +101,14 @@ func add(h hash.Hash, parts ...[]byte) {
 }
 
 // sumKeys hashes all keys in their order.
-func sumKeys(tx *db.Tx, h hash.Hash) error {
+func sumKeys(ctx context.Context, s *db.Snapshot, h hash.Hash) error {
 	for kind := db.String; kind <= db.Stream; kind++ {
-		var names [][]byte
-		tx.Names(kind, db.Bound{}, db.Bound{}, false, func(name []byte, _ db.Kind) bool {
-			names = append(names, append([]byte{}, name...))
-			return true
-		})
-		for _, name := range names {
+		err := s.KeysOf(ctx, kind, func(tx *db.Tx, name []byte) error {
 			add(h, []byte{byte(kind)}, name)
-			if err := sumKey(tx, h, kind, name); err != nil {
-				return err
-			}
+			return sumKey(tx, h, kind, name)
+		})
+		if err != nil {
+			return err
 		}
 	}
 	return nil
