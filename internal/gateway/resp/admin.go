@@ -814,15 +814,14 @@ func (c *conn) commandInfo(cmd *command) {
 	}
 }
 
-// turnForLook returns the turn of a database, nil if it has been closed. In a transaction it keeps
-// the turns that there are. There, and for one that is not held and so may be closing, it is nil
-// too if it would have to wait.
-func (c *conn) turnForLook(d *db.DB, held bool) *db.Tx {
+// turnForLook returns the turn of a database, nil if it is busy or has been closed. In a transaction it keeps
+// the turns that there are.
+func (c *conn) turnForLook(d *db.DB) *db.Tx {
 	l := c.l
 	if c.multi != nil && c.multi.running {
 		return c.tryLockAnother(d)
 	}
-	if !held && l.tryTurn(d) == nil || !l.mayEnter(d) || !l.enter(d) {
+	if l.tryTurn(d) == nil {
 		return nil
 	}
 	c.uses(d)

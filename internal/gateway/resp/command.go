@@ -204,7 +204,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	if c.tracker != nil {
 		c.tracker.beforeCommands(tx, d)
 	}
-	if c.needsJob(cmd, need, a) {
+	if c.needsJob(cmd, tx, need, a) {
 		c.runAsJob(cmd, tx, need, a)
 	} else {
 		c.runInTurn(cmd, tx, need, a)
@@ -254,6 +254,7 @@ func cloneAll(a [][]byte) {
 // awaitTurn runs again when a database's turn may be had: a version is taken of it, a long
 // change made, or it is closed, which again is to find out.
 func (c *conn) awaitTurn(d *db.DB, again func()) {
+	c.awaitsTurn = true
 	c.leaveFor(func() func() {
 		d.Enter().Leave()
 		return again

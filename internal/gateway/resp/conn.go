@@ -21,6 +21,9 @@ const (
 	outClose = 256 << 20 // the connection of a subscriber ends, and beyond the longest string any other
 )
 
+// flushBytes is how much output one flush sends, about.
+const flushBytes = 4 << 20
+
 // conn is a client.
 type conn struct {
 	l    *loop
@@ -64,6 +67,12 @@ type conn struct {
 	fetched bool
 	// spent says that its commands have had their time in this round.
 	spent bool
+	// deferred says that its next command waits in the backlog.
+	deferred bool
+	// awaitsTurn says that it is away until its database is free.
+	awaitsTurn bool
+	// flushing says that the loop will send more of its output in the next round.
+	flushing bool
 
 	proto   int
 	name    string
@@ -139,7 +148,7 @@ func (c *conn) ready(events uint32) {
 // stopped reports whether the client's further requests have to wait.
 func (c *conn) stopped() bool {
 	return c.away || c.closed || c.leaving || c.wait != nil || c.long.going != nil || c.end()-c.sent > outPause ||
-		c.mem.stop != nil || c.mem.paused || c.spent || c.partlyAnswered() || c.far != nil && c.far.blocking
+		c.mem.stop != nil || c.mem.paused || c.spent || c.deferred || c.partlyAnswered() || c.far != nil && c.far.blocking
 }
 
 // partlyAnswered reports whether more replies to forwarded commands are to be fetched.
@@ -150,7 +159,9 @@ func (c *conn) partlyAnswered() bool { return c.far != nil && c.far.answered > 0
 func (c *conn) goOn() {
 	if w := c.wait; w != nil && w.startsOver && !c.away {
 		defer c.survive()
-		c.giveUp(w, w.again)
+		if !c.defers() {
+			c.giveUp(w, w.again)
+		}
 		return
 	}
 	if c.tracker != nil {
@@ -210,6 +221,7 @@ func (c *conn) feed(data []byte) bool {
 		}
 		return false
 	}
+	fetched := c.fetched
 	c.fetched, c.l.jobs.busySince = false, time.Time{}
 	for prefetched := 1; len(data) > 0 && !c.stopped(); prefetched-- { // The first command takes the turn.
 		if prefetched == 0 {
@@ -240,12 +252,17 @@ func (c *conn) feed(data []byte) bool {
 			if c.far != nil && len(c.far.starts) > 0 && !c.passes(args) {
 				break // it comes after their replies
 			}
+			if c.defersRequest(args[0]) {
+				c.fetched = fetched // Otherwise it could lose its place in the backlog to a read each time.
+				break
+			}
 			if c.mem.overrun && !c.runsInOverrun(args[0]) {
 				break
 			}
 			from := c.end()
 			c.mem.begin(args[0])
 			c.run(args)
+			c.l.backlog.charge(1)
 			if c.mem.request = nil; (c.end() > c.mem.out || c.mem.wanted > 0) && !c.claimReply(args[0], from) {
 				break
 			}
@@ -395,7 +412,7 @@ func (c *conn) flush() {
 		return
 	}
 	for from := c.sent; !c.closed && c.sent < c.end(); {
-		n, errno := c.writeTransport(c.unsent())
+		n, errno := c.writeShare(c.sent - from)
 		if errno == syscall.EAGAIN {
 			c.adjustClaim(c.sent > from)
 			if over := c.end() - c.sent - outClose; over > 0 && c.subs.count() > 0 || over > c.parser.limit.bulk {
@@ -422,6 +439,22 @@ func (c *conn) flush() {
 	} else if paused || c.long.going != nil || c.partlyAnswered() || len(c.parser.rest) > 0 && c.parser.pos == 0 {
 		c.l.again = append(c.l.again, c)
 	}
+}
+
+// writeShare writes more output, unless the flush has sent its share. Then it acts as a full socket that has space again
+// in the next round, so that a fast reader does not keep the loop.
+func (c *conn) writeShare(sent int) (int, syscall.Errno) {
+	if sent < flushBytes {
+		return c.writeTransport(c.unsent())
+	}
+	if !c.flushing {
+		c.flushing = c.l.post(func() {
+			if c.flushing = false; !c.closed {
+				c.ready(unix.EPOLLOUT)
+			}
+		})
+	}
+	return 0, syscall.EAGAIN
 }
 
 // close ends the connection at once.
@@ -452,7 +485,8 @@ func (c *conn) leaveFor(work func() func()) {
 		return
 	}
 	marks := c.goAway()
-	base, settles := c.base, c.takesPushes && c.used[0] != nil
+	base, settles, awaitsTurn := c.base, c.takesPushes && c.used[0] != nil, c.awaitsTurn
+	c.awaitsTurn = false
 	c.l.wg.Go(func() {
 		var then func()
 		err := wait(marks)
@@ -463,7 +497,9 @@ func (c *conn) leaveFor(work func() func()) {
 			then = work()
 		}
 		c.l.post(func() {
-			if err == nil {
+			if err == nil && awaitsTurn {
+				c.endAwayInTime(then)
+			} else if err == nil {
 				c.endAway(then)
 			} else if c.away, c.takesPushes = false, false; !c.closed {
 				c.retract(base, err)

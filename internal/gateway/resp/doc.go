@@ -20,7 +20,8 @@
 //
 // A script, an EXEC or a command that may be long is a job, which pauses every few milliseconds. It keeps the
 // turn of its database meanwhile, and the loop serves the others (luajobs.go, longcommands.go). A read with
-// a large reply starts over on a snapshot, and is sent in parts (streaming.go, remotereply.go).
+// a large reply starts over on a snapshot, and is sent in parts (streaming.go, remotereply.go). A round that
+// has run commands for 20 ms leaves the others to the next rounds (backlog.go).
 //
 // Commands on a database with a remote primary are forwarded (far.go). A client whose command may wait
 // there is not away but blocked (remotewait.go). The sessions that a server forwards to one primary share a

@@ -154,8 +154,14 @@ func Sealed(body string) string { return string(sealed([]byte(body))) }
 // StopPatiently lets Close wait for the commands under way however slow the machine is.
 func (s *Server) StopPatiently() { s.l.post(func() { s.l.stopPatience = time.Hour }) }
 
-// SetSlices sets how long a job runs before each pause.
+// SetRoundBudget sets how long a round runs commands on data.
+func (s *Server) SetRoundBudget(length time.Duration) {
+	_, _ = inLoop(s.running, s, func() bool { s.l.backlog.budget = length; return true })
+}
+
+// SetSlices sets how long a job runs before each pause. It also keeps the speed of the machine from ending rounds.
 func (s *Server) SetSlices(length time.Duration) {
+	s.SetRoundBudget(time.Hour)
 	_, _ = inLoop(s.running, s, func() bool { s.l.jobs.firstSlice, s.l.jobs.laterSlice = length, length; return true })
 }
 
@@ -232,4 +238,21 @@ func (s *Server) StartingOver() (n int) {
 		}
 	})
 	return n
+}
+
+// Away returns how many clients are away.
+func (s *Server) Away() (n int) {
+	s.eachConn(func(c *conn) {
+		if c.away {
+			n++
+		}
+	})
+	return n
+}
+
+// Posted returns how many functions wait for the loop.
+func (s *Server) Posted() int {
+	s.l.posted.Lock()
+	defer s.l.posted.Unlock()
+	return len(s.l.posted.list)
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/atollstore/atoll/internal/base/retry"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
@@ -97,6 +98,30 @@ type report struct {
 	failed  bool
 	info    string // info is the reply of the remote primary.
 	glimpse PeekResult
+	figures figures // They stand in if the database is busy when the loop looks.
+}
+
+// figures are what a turn has shown of a database. They may be told when their mark is durable.
+type figures struct {
+	mark    mark
+	census  db.Census
+	changes uint64
+}
+
+// awaitFigures waits out a short turn of a database, which the loop cannot do. After a long one it returns nothing.
+func awaitFigures(ctx context.Context, d *db.DB) (f figures) {
+	const tries, pause = 10, 5 * time.Millisecond
+	for range tries {
+		if tx := d.TryEnter(); tx != nil {
+			f.census, f.changes = tx.Census(), tx.Seq()
+			f.mark = mark{d, tx.Leave()}
+			return f
+		}
+		if retry.Sleep(ctx, pause) != nil {
+			break
+		}
+	}
+	return f
 }
 
 // survey looks at the user's numbered databases and the selected one, wherever their primaries
@@ -160,6 +185,7 @@ func (c *conn) inquiry(name string) func(context.Context) report {
 			return report{name: name, remote: true, failed: err != nil || reply[0] != '$', info: string(reply)}
 		case found.db != nil && found.db != s.empty && Numbered(name):
 			closedInTime(ctx, found.db.CountExpiring()) // Census reports an unfinished count.
+			return report{name: name, failed: found.err != nil, glimpse: found.glimpse, figures: awaitFigures(ctx, found.db)}
 		}
 		return report{name: name, failed: found.err != nil, glimpse: found.glimpse}
 	}
@@ -200,8 +226,12 @@ func (c *conn) evaluate(reports []report) *survey {
 			}
 			i := number(r.name[2:])
 			o.census.Counted = false // The last figures stand in for those of a busy database.
-			if tx := c.turnForLook(o.DB, r.glimpse.DB == nil); tx != nil {
+			if tx := c.turnForLook(o.DB); tx != nil {
 				o.census, o.changes = tx.Census(), tx.Seq()
+			} else if f := r.figures; f.mark.db == o.DB && o.DB.Err() == nil {
+				o.census, o.changes = f.census, f.changes
+				c.l.round.note(f.mark)
+				c.uses(o.DB)
 			}
 			v.census[i], v.changes = o.census, v.changes+o.changes
 			if !v.census[i].Counted {

@@ -19,7 +19,7 @@ const maxFastArgs = 128
 // fastFlags marks the commands whose work grows only with their arguments, unless they are given a count. They save the
 // cost of a job, which is as much as that of a GET.
 func fastFlags(name string) flags {
-	const names = " get set setnx setex psetex mget mset msetnx incr incrby incrbyfloat decr decrby strlen getbit" +
+	const names = " get set setnx setex psetex mset msetnx incr incrby incrbyfloat decr decrby strlen getbit" +
 		" del unlink exists touch type rename renamenx expire pexpire expireat pexpireat persist ttl pttl expiretime pexpiretime" +
 		" hset hsetnx hmset hget hmget hdel hlen hstrlen hexists hincrby hincrbyfloat" +
 		" lpush rpush lpushx rpushx lpop rpop blpop brpop lmove blmove rpoplpush brpoplpush llen lindex lset" +
@@ -33,9 +33,10 @@ func fastFlags(name string) flags {
 
 // needsJob reports whether a request may take long, and can pause. Closing the connection would take a draft away from
 // a paused command.
-func (c *conn) needsJob(cmd *command, need demand, a [][]byte) bool {
+func (c *conn) needsJob(cmd *command, tx *db.Tx, need demand, a [][]byte) bool {
 	short := cmd.flags&fast != 0 && len(a) <= maxFastArgs && len(c.parser.rest) <= wholeBytes && !cmd.needsRollback(need, a)
 	short = short && (cmd.name != "xadd" || is(a[2], "*")) // Its options may trim the stream.
+	short = short && !(need == reads && tx.MayStall())     // A large reply would need a snapshot.
 	return !short && (cmd.flags&onData != 0 || cmd.name == "migrate") && !c.away && c.long.came == nil
 }
 

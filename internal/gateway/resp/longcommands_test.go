@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -220,4 +221,49 @@ func TestBlockedClientsOfBusyDatabase(t *testing.T) {
 	other.want("+PONG", "PING")
 	leave()
 	waiter.hears("[jobs job]")
+}
+
+// INFO answers while another gateway holds a database's lock.
+func TestInfoOfBusyDatabase(t *testing.T) {
+	addr, s := start(t, resp.Options{})
+	c := dial(t, addr)
+	c.want("+OK", "SET", "k", "v")
+	before := c.do("INFO", "keyspace")
+	defer s.get("db0").Enter().Leave()
+	if have := c.do("INFO", "keyspace"); have != before || !strings.Contains(have, "db0:keys=1,") {
+		t.Errorf("%q became %q", before, have)
+	}
+}
+
+// A push costs the same however many clients wait, and serves the one that has waited longest.
+func TestPushIgnoresOtherWaiters(t *testing.T) {
+	const n, pushes = 100, 10
+	addr, s := start(t, resp.Options{})
+	c := dial(t, addr)
+	c.want("+OK", "SET", "k", "v")
+	workers := crowd(c, n)
+	for i, w := range workers {
+		if w.send("BLPOP", "jobs", "jobs", "0"); i < pushes || i == n-1 {
+			c.awaitBlocked(strconv.Itoa(i + 1))
+		}
+	}
+	before := s.get("db0").Work()
+	for i, w := range workers[:pushes] {
+		c.want(":1", "RPUSH", "jobs", element(i))
+		w.hears("[jobs " + element(i) + "]")
+	}
+	if work := (s.get("db0").Work() - before) / pushes; work > n/2 {
+		t.Errorf("a push takes %d steps", work)
+	}
+}
+
+// MGET pauses while it reads a long string.
+func TestLongValueOfMgetPauses(t *testing.T) {
+	c, server := startWithKeys(t, 1)
+	value := strings.Repeat("x", 1<<20)
+	c.want("+OK", "SET", "long", value)
+	server.SetSlices(0)
+	if have := c.do("MGET", "long"); have != "["+value+"]" || server.Pauses() == 0 {
+		t.Errorf("%d bytes after %d pauses", len(have), server.Pauses())
+	}
 }

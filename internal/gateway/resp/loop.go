@@ -58,6 +58,7 @@ type loop struct {
 	tracking tracking
 
 	jobs    jobs
+	backlog backlog
 	blocked map[*db.DB]*waiting
 	reads   chan func() // to free readers, who end when it is closed
 
@@ -128,6 +129,7 @@ func newLoop(s *Server) (*loop, error) {
 		monitors: make(map[*conn]struct{}), tracking: newTracking()}
 	l.jobs.tick.Store(true)
 	l.jobs.firstSlice, l.jobs.laterSlice = firstSlice, laterSlice
+	l.backlog.budget = roundBudget
 	l.timer = time.AfterFunc(time.Hour, l.part)
 	l.reaper = time.AfterFunc(idleAfter/2, l.reap)
 	return l, nil
@@ -152,7 +154,7 @@ func (l *loop) lead() {
 	events := make([]unix.EpollEvent, 256)
 	for {
 		l.flushLinks()
-		idle := len(l.again) == 0 && !l.jobs.anyRunnable()
+		idle := len(l.again) == 0 && len(l.backlog.queue) == 0 && !l.jobs.anyRunnable()
 		n, err := l.poller.Events(events, idle)
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			l.s.log.Error("waiting for clients failed; restart the server", "err", err)
@@ -162,6 +164,7 @@ func (l *loop) lead() {
 		l.resumeJob()
 		again, awaited := l.again, len(l.answered)
 		l.again = nil
+		l.runBacklog()
 		l.attend(events[:max(n, 0)])
 		for _, c := range again {
 			c.spent = false

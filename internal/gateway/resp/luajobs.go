@@ -166,18 +166,6 @@ func (js *jobs) holds(d *db.DB) bool {
 	return false
 }
 
-// mayEnter reports whether the loop may call enter. It must not wait for a database's lock while a job is paused:
-// whoever holds that lock may be waiting for the job's.
-func (l *loop) mayEnter(d *db.DB) bool {
-	const tries = 20 // Each try takes up to a millisecond.
-	for range tries {
-		if len(l.jobs.paused) == 0 || l.tryTurn(d) != nil {
-			return true
-		}
-	}
-	return false
-}
-
 // lookAgain wakes the loop soon, to serve the blocked clients of a database that was busy.
 func (l *loop) lookAgain(on *waiting) {
 	if !on.retries {
@@ -221,7 +209,8 @@ func (c *conn) runJob(body, then func()) {
 	if l.at != nil {
 		l.round.note(mark{l.at, l.tx.Mark()})
 	}
-	if j.runSlice(l.jobs.firstSlice) {
+	ended := j.runSlice(l.jobs.firstSlice)
+	if l.backlog.charge(clockEvery); ended {
 		j.answer(then)
 		*j, l.jobs.spare = job{}, j
 		return

@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bytes"
+	"container/list"
 	"slices"
 	"strconv"
 	"time"
@@ -143,23 +144,34 @@ func (c *conn) exec(_ *db.Tx, a [][]byte) {
 
 // wanted is what a blocked client waits for.
 type wanted struct {
-	db    *db.DB
-	keys  []string
-	kind  db.Kind
-	try   func(tx *db.Tx) bool // answers if it can
-	none  func()               // answers that there was nothing
-	again func()               // begins anew
-	timer *time.Timer
-	bytes int // see mayKeep
+	db     *db.DB
+	places []place
+	try    func(tx *db.Tx) bool // answers if it can
+	none   func()               // answers that there was nothing
+	again  func()               // begins anew
+	timer  *time.Timer
+	bytes  int // see mayKeep
 
 	startsOver bool // The command runs again as soon as the connection is not away.
+}
+
+// awaited is a key that clients wait for, as one kind of collection.
+type awaited struct {
+	key  string
+	kind db.Kind
+}
+
+// place is a blocked client's place in the queue of a key.
+type place struct {
+	awaited
+	element *list.Element
 }
 
 // waiting is what the loop knows of a database to whose changes it listens.
 type waiting struct {
 	feed    *db.Feed
-	users   map[alias]struct{} // who get its keyspace events
-	clients map[string][]*conn
+	users   map[alias]struct{}     // who get its keyspace events
+	clients map[awaited]*list.List // Each queue has the longest waiting *conn first.
 	woken   bool
 	retries bool // A timer will wake the loop.
 	quit    chan struct{}
@@ -196,7 +208,7 @@ func (c *conn) blockFor(tx *db.Tx, a, keys [][]byte, wait time.Duration, at int,
 	}
 	cloneAll(a)         // keys are among them
 	c.parser.args = nil // they are ours now
-	w := &wanted{db: c.db.DB, kind: kind, try: c.limitRetry(a, try), none: none, bytes: size}
+	w := &wanted{db: c.db.DB, try: c.limitRetry(a, try), none: none, bytes: size}
 	end := time.Now().Add(wait)
 	w.again = func() {
 		switch left := max(time.Until(end), time.Millisecond); {
@@ -210,8 +222,15 @@ func (c *conn) blockFor(tx *db.Tx, a, keys [][]byte, wait time.Duration, at int,
 	}
 	on := c.listen(tx, c.db.DB)
 	for _, key := range keys {
-		w.keys = append(w.keys, string(key))
-		on.clients[string(key)] = append(on.clients[string(key)], c)
+		at := awaited{string(key), kind}
+		queue := on.clients[at]
+		if queue == nil {
+			queue = list.New()
+			on.clients[at] = queue
+		}
+		if last := queue.Back(); last == nil || last.Value != c { // The command may name a key twice.
+			w.places = append(w.places, place{at, queue.PushBack(c)})
+		}
 	}
 	c.wait = w
 	if j := c.l.jobs.current; j != nil { // The notice precedes the reply, which may come before the job has been answered.
@@ -275,16 +294,10 @@ func (c *conn) unblock() {
 		w.timer.Stop()
 	}
 	on := c.l.blocked[w.db]
-	for _, key := range w.keys {
-		list := on.clients[key]
-		for i := 0; i < len(list); i++ {
-			if list[i] == c {
-				list = append(list[:i:i], list[i+1:]...)
-				i--
-			}
-		}
-		if on.clients[key] = list; len(list) == 0 {
-			delete(on.clients, key)
+	for _, p := range w.places {
+		queue := on.clients[p.awaited]
+		if queue.Remove(p.element); queue.Len() == 0 {
+			delete(on.clients, p.awaited)
 		}
 	}
 }
@@ -297,7 +310,7 @@ func (c *conn) listen(tx *db.Tx, d *db.DB) *waiting {
 		on.users[as] = struct{}{}
 		return on
 	}
-	on = &waiting{feed: tx.Listen(), users: map[alias]struct{}{as: {}}, clients: make(map[string][]*conn), quit: make(chan struct{})}
+	on = &waiting{feed: tx.Listen(), users: map[alias]struct{}{as: {}}, clients: make(map[awaited]*list.List), quit: make(chan struct{})}
 	l.blocked[d] = on
 	l.wg.Go(func() {
 		for {
@@ -321,11 +334,9 @@ func (l *loop) serveBlocked() {
 			continue
 		}
 		if d.Err() != nil {
-			for _, list := range on.clients { // nothing was done for them, and they may wait elsewhere
-				for _, c := range list {
-					if w := c.wait; w != nil && w.db == d { // it is listed twice if it names a key twice
-						c.startOver()
-					}
+			for _, queue := range on.clients { // nothing was done for them, and they may wait elsewhere
+				for e := queue.Front(); e != nil; e = e.Next() {
+					e.Value.(*conn).startOver()
 				}
 			}
 		} else if on.woken && l.enter(d) {
@@ -361,35 +372,45 @@ func (l *loop) serve(d *db.DB) {
 		}
 		l.sources[0] = nil
 		if lost {
-			for key := range on.clients {
-				events = append(events, db.Event{Key: key})
+			for at := range on.clients {
+				events = append(events, db.Event{Key: at.key})
 			}
 		}
 		for _, e := range events {
-			for _, c := range append([]*conn(nil), on.clients[e.Key]...) {
-				if c.wait == nil || c.wait.db != d || c.wait.startsOver {
-					continue
+			for _, kind := range [...]db.Kind{db.List, db.ZSet, db.Stream} {
+				if at := (awaited{e.Key, kind}); on.clients[at] != nil {
+					l.serveQueue(d, at, on.clients[at])
 				}
-				c.join()
-				l.tx.Unit()
-				w, from := c.wait, c.end()
-				if w.kind != db.Stream { // whose readers want to know when it is gone
-					if n, err := l.tx.Len(w.kind, []byte(e.Key)); n == 0 || err != nil {
-						continue
-					}
-				}
-				if !w.try(l.tx) {
-					continue
-				}
-				c.uses(d)
-				c.wrote = true
-				if c.silent {
-					c.truncate(from)
-				}
-				c.unblock()
-				l.again = append(l.again, c)
 			}
 		}
+	}
+}
+
+// serveQueue answers the clients that wait for a key, until that is empty.
+func (l *loop) serveQueue(d *db.DB, at awaited, queue *list.List) {
+	for e := queue.Front(); e != nil; {
+		c := e.Value.(*conn)
+		if e = e.Next(); c.wait == nil || c.wait.startsOver {
+			continue
+		}
+		l.tx.Unit()
+		if at.kind != db.Stream { // whose readers want to know when it is gone
+			if n, err := l.tx.Len(at.kind, []byte(at.key)); n == 0 || err != nil {
+				return
+			}
+		}
+		c.join()
+		from := c.end()
+		if !c.wait.try(l.tx) {
+			continue
+		}
+		c.uses(d)
+		c.wrote = true
+		if c.silent {
+			c.truncate(from)
+		}
+		c.unblock()
+		l.again = append(l.again, c)
 	}
 }
 
