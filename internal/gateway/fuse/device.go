@@ -43,7 +43,7 @@ type device struct {
 	stalled atomic.Bool // The window has stayed full, and no request has added to it since.
 	urgency urgency
 
-	buffers  sync.Pool
+	buffers  *sync.Pool
 	readers  sync.WaitGroup
 	idle     atomic.Int32 // idle counts the readers that wait for a request.
 	maxIdle  int32
@@ -56,15 +56,25 @@ type device struct {
 func newDevice(e endpoint, size int) *device {
 	d := &device{endpoint: e, maxIdle: int32(min(max(runtime.GOMAXPROCS(0), minIdle), 16)), gone: make(chan struct{})}
 	d.markGone = sync.OnceFunc(func() { close(d.gone) })
-	d.buffers.New = func() any {
+	if d.buffers = commonBuffers; size != maxMessage || e.simulated != nil {
+		d.buffers = newBuffers(size, e.simulated == nil)
+	}
+	return d
+}
+
+// commonBuffers is for all mounts with messages of the usual size, so that each does not keep spare buffers of its own.
+var commonBuffers = newBuffers(maxMessage, true)
+
+// newBuffers returns a pool of buffers for messages of a size.
+func newBuffers(size int, resident bool) *sync.Pool {
+	return &sync.Pool{New: func() any {
 		const page = 4096
 		buf := make([]byte, page+size)[page-writeHeaders:] // Data are copied fastest from the start of a page.
-		if e.simulated == nil {
+		if resident {
 			clear(buf) // A process that is being killed gets no new pages, and the kernel would fail the request that it is reading.
 		}
 		return &buf
-	}
-	return d
+	}}
 }
 
 // start begins to call handle for each request, on the given number of goroutines. With 0, it starts as many as needed.

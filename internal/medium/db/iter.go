@@ -22,6 +22,8 @@ type iter struct {
 	key  []byte
 	val  []byte
 
+	ahead walkAhead
+
 	batches uint64 // of tx, when p was opened
 	id      uint64 // of the collection, if it walks over one
 }
@@ -158,31 +160,23 @@ func (it *iter) next() bool {
 	for {
 		if it.used {
 			it.used = false
-			if it.back {
-				it.on = it.p.Prev()
-			} else {
-				it.on = it.p.Next()
-			}
-			if len(it.tx.removed) > 0 {
-				it.skipRemoved()
-			}
+			it.advance()
 		}
-		if len(it.over) == 0 {
-			if !it.on {
-				return false
-			}
-			it.used, it.key, it.val = true, it.p.Key(), it.p.Value()
-			return true
-		}
-		c := -1
-		if it.on {
-			c = strings.Compare(it.over[0].key, string(it.p.Key()))
-			if it.back {
-				c = -c
-			}
+		key, val, ok := it.stored()
+		c := 1
+		switch {
+		case len(it.over) == 0 && !ok:
+			return false
+		case len(it.over) == 0:
+		case !ok:
+			c = -1
+		case it.back:
+			c = strings.Compare(string(key), it.over[0].key)
+		default:
+			c = strings.Compare(it.over[0].key, string(key))
 		}
 		if c > 0 {
-			it.used, it.key, it.val = true, it.p.Key(), it.p.Value()
+			it.used, it.key, it.val = true, key, val
 			return true
 		}
 		it.used = c == 0 // the changed record stands for that of the index

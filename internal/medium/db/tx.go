@@ -70,6 +70,7 @@ type Tx struct {
 	appliedSize int    // size when the last batch was made
 	batchSeq    uint64 // This was counters.seq in the last batch.
 
+	slow          int    // So many more lookups are offloaded.
 	impatient     bool   // The turn began with TryEnter.
 	frozen        bool   // it is a snapshot's, and changes nothing
 	purging       bool   // Lookups remove concealed keys.
@@ -217,9 +218,14 @@ func (tx *Tx) fetch(key []byte) []byte {
 		}
 	}
 	tx.Step(fetchSteps)
+	return tx.lookUp(key)
+}
+
+// readIndex is fetch for a record that is not in memory.
+func (tx *Tx) readIndex(key []byte) []byte {
 	begun := time.Now()
 	v, closer, err := tx.readerOf(key).Get(key)
-	tx.waited(time.Since(begun))
+	tx.noteLookup(time.Since(begun))
 	if err != nil {
 		if !errors.Is(err, pebble.ErrNotFound) {
 			tx.readFailed(fmt.Errorf("read a record: %w", err))
