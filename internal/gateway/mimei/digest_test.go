@@ -64,10 +64,11 @@ func TestDigestKeepsLittleInMemory(t *testing.T) {
 		}
 		err = d.Snapshot(t.Context(), func(ctx context.Context, s *db.Snapshot) error {
 			return s.KeysOf(ctx, db.String, func(tx *db.Tx, name []byte) error {
-				if _, err := tx.Get(name); err != nil || tx.Memory() > 1<<10 {
-					return fmt.Errorf("%d bytes are in memory: %w", tx.Memory(), err)
+				_, err := tx.Get(name)
+				if tx.Memory() > 1<<10 {
+					return fmt.Errorf("%d bytes are in memory", tx.Memory())
 				}
-				return nil
+				return err
 			})
 		})
 		if err != nil {

@@ -9,7 +9,7 @@ const (
 	// These are about what each takes beside the copies of its name.
 	subscriptionBytes = 384
 	watchBytes        = 96
-	blockedArgBytes   = 128
+	blockedArgBytes   = 256
 
 	msgStateLimit = "OOM clients' names, subscriptions, watched keys and blocked commands use all of their memory; end some, or raise --memory"
 )
