@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math/bits"
@@ -221,6 +222,7 @@ func decodeRoot(p []byte) (rootInfo, []topEntry, error) {
 		return bad("its counts make no sense")
 	}
 	if n == nodesFor(uint64(r.Size/atoll.BlockSize)) { // the holes at the end follow from the size
+		n = min(n, 8*len(bytes.TrimRight(p[rootFixed:rootFixed+marks], "\x00")))
 		for n > 0 && p[rootFixed+(n-1)/8]&(1<<((n-1)%8)) == 0 {
 			n--
 		}
