@@ -115,6 +115,9 @@ func (b *packBuilder) reset(s *sealer, pages int) (err error) {
 	if need := maxTable + (pages+1)*PageSize; cap(b.out) < need {
 		b.out = make([]byte, need)
 	}
+	if need := min(pages*PageSize, frameBytes); cap(b.pending) < need {
+		b.pending = make([]byte, need)
+	}
 	b.sealer, b.table, b.out, b.pending = s, packTable{}, b.out[:maxTable], b.pending[:0]
 	if s.encrypts() {
 		_, _ = rand.Read(b.table.key[:]) // Read never fails.
