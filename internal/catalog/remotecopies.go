@@ -100,7 +100,7 @@ func parseRemoteCopyKey(key string) (RemoteCopyKey, bool) {
 func (c *Catalog) UpdateRemoteCopy(ctx context.Context, m Medium, remote string, change func(*RemoteCopy)) (RemoteCopy, error) {
 	key, needs := remoteCopyKey(RemoteCopyKey{m.ID, remote}), []string{recordKey(m.ID), remotePrefix + remote}
 	out, err := changeRecord(ctx, c, key, needs, func(r *RemoteCopy, found bool) (bool, error) {
-		if !found && len(c.State().RemoteCopies) >= MaxRemoteCopies {
+		if !found && c.State().RemoteCopies.Len() >= MaxRemoteCopies {
 			return false, fmt.Errorf("a cluster can have %d pairs of a medium and a remote: %w", MaxRemoteCopies, atoll.ErrTooLarge)
 		}
 		old := *r
@@ -129,7 +129,7 @@ func (c *Catalog) RemoveRemoteCopy(ctx context.Context, k RemoteCopyKey) error {
 func (st *State) CopiesOf(id atoll.MediumID) map[string]RemoteCopy {
 	var copies map[string]RemoteCopy
 	for name := range st.Remotes {
-		if c, is := st.RemoteCopies[RemoteCopyKey{id, name}]; is {
+		if c, is := st.RemoteCopies.Lookup(RemoteCopyKey{id, name}); is {
 			if copies == nil {
 				copies = map[string]RemoteCopy{}
 			}
@@ -148,7 +148,7 @@ func (st *State) VersionsForRemotes(id atoll.MediumID) map[uint64]bool {
 			needed[c.Last.Version], needed[c.Wanted] = true, true
 		}
 	}
-	for _, j := range st.RemoteJobs {
+	for _, j := range st.RemoteJobs.All() {
 		if j.Kind == JobCopy && j.Medium == id && j.Active() {
 			needed[j.Version] = true
 		}

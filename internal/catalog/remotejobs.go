@@ -97,7 +97,7 @@ func (j RemoteJob) Active() bool { return j.Ended.IsZero() }
 
 // RemoteJob returns a job, or the zero value if there is none.
 func (st *State) RemoteJob(id string) RemoteJob {
-	if j := st.RemoteJobs[id]; j != nil {
+	if j := st.RemoteJobs.Get(id); j != nil {
 		return *j
 	}
 	return RemoteJob{}
@@ -106,14 +106,14 @@ func (st *State) RemoteJob(id string) RemoteJob {
 // AddRemoteJob records a job, under a new ID if it has none. It returns ErrExist if the ID is taken,
 // ErrNotExist if the remote is gone, ErrTooLarge beyond MaxRemoteJobs.
 func (c *Catalog) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, error) {
-	if len(c.State().RemoteJobs) >= MaxRemoteJobs {
+	if c.State().RemoteJobs.Len() >= MaxRemoteJobs {
 		return RemoteJob{}, fmt.Errorf("start a %s job: a cluster can have %d: %w", j.Kind, MaxRemoteJobs, atoll.ErrTooLarge)
 	}
 	j.Created = now()
 	if j.ID == "" {
 		j.ID = string(j.Kind) + "-" + c.mark()[:10]
 	}
-	firstCopy := j.Kind == JobCopy && c.State().RemoteCopies[RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}].Last.ID == ""
+	firstCopy := j.Kind == JobCopy && c.State().RemoteCopies.Get(RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}).Last.ID == ""
 	if firstCopy && c.State().Cluster.Level >= LevelSharedClones {
 		m, _ := c.Medium(ctx, j.Medium) // Without the list, relatives may send the same data at once.
 		for _, a := range m.Ancestors {

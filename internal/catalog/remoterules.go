@@ -203,7 +203,7 @@ func (st *State) RuleOf(remote, name string) (rule RemoteRule, found bool) {
 // Protects reports whether an active rule, a remote schedule or a mirror covers a medium.
 func (st *State) Protects(m Medium) bool {
 	for remote := range st.Remotes {
-		if _, ruled := st.RuleOf(remote, m.Name); ruled || st.RemoteCopies[RemoteCopyKey{m.ID, remote}].Scheduled {
+		if _, ruled := st.RuleOf(remote, m.Name); ruled || st.RemoteCopies.Get(RemoteCopyKey{m.ID, remote}).Scheduled {
 			return true
 		}
 	}

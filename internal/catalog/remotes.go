@@ -128,7 +128,7 @@ func (c *Catalog) RemoveRemote(ctx context.Context, name string) error {
 			return err
 		}
 	}
-	for k := range c.State().RemoteCopies {
+	for k := range c.State().RemoteCopies.All() {
 		if k.Remote == name {
 			if err := c.RemoveRemoteCopy(ctx, k); err != nil {
 				return err
@@ -202,19 +202,30 @@ func changeRecord[T any](ctx context.Context, c *Catalog, key string, needs []st
 	return zero, atoll.ErrConflict
 }
 
-// cloneRemotes copies the maps of remotes that the events are going to change.
+// cloneRemotes copies the maps of remotes that the events are going to change. Records copy themselves.
 func (v *view) cloneRemotes(events []KeyEvent) {
 	cloneIfChanged(&v.RemoteRules, remoteRulePrefix, events)
 	cloneIfChanged(&v.Mirrors, mirrorPrefix, events)
 	cloneIfChanged(&v.Remotes, remotePrefix, events)
-	cloneIfChanged(&v.RemoteCopies, remoteCopyPrefix, events)
-	cloneIfChanged(&v.RemoteJobs, remoteJobPrefix, events)
 }
 
 func cloneIfChanged[K comparable, T any](records *map[K]T, prefix string, events []KeyEvent) {
 	if slices.ContainsFunc(events, func(ev KeyEvent) bool { return strings.HasPrefix(ev.Key, prefix) }) {
 		*records = maps.Clone(*records)
 	}
+}
+
+// onlyCopies reports whether there are events, and all are about RemoteCopies and RemoteJobs.
+func onlyCopies(events []KeyEvent) bool {
+	return len(events) > 0 && !slices.ContainsFunc(events, func(ev KeyEvent) bool {
+		return !strings.HasPrefix(ev.Key, remoteCopyPrefix) && !strings.HasPrefix(ev.Key, remoteJobPrefix)
+	})
+}
+
+// SameExceptCopies reports whether only RemoteCopies and RemoteJobs have changed since an earlier state, which may
+// be nil. A rule changes those several times for each of its media, so costly watchers skip such states.
+func (st *State) SameExceptCopies(earlier *State) bool {
+	return earlier != nil && st.basis != nil && st.basis == earlier.basis
 }
 
 // setRemote stores a record from under remotesPrefix in the view.
@@ -229,10 +240,10 @@ func (v *view) setRemote(kv KeyValue) error {
 		return enterRecord(&v.RemoteRules, name, kv)
 	}
 	if id, is := strings.CutPrefix(kv.Key, remoteJobPrefix); is {
-		return enterRecord(&v.RemoteJobs, id, kv)
+		return setRecord(&v.RemoteJobs, id, kv)
 	}
 	if k, is := parseRemoteCopyKey(kv.Key); is {
-		return enterRecord(&v.RemoteCopies, k, kv)
+		return setRecord(&v.RemoteCopies, k, kv)
 	}
 	return nil // A newer release wrote the record.
 }
@@ -246,9 +257,9 @@ func (v *view) unsetRemote(key string) {
 	} else if name, is := strings.CutPrefix(key, remoteRulePrefix); is {
 		delete(v.RemoteRules, name)
 	} else if id, is := strings.CutPrefix(key, remoteJobPrefix); is {
-		delete(v.RemoteJobs, id)
+		v.RemoteJobs.Delete(id)
 	} else if k, is := parseRemoteCopyKey(key); is {
-		delete(v.RemoteCopies, k)
+		v.RemoteCopies.Delete(k)
 	}
 }
 
@@ -261,6 +272,15 @@ func enterRecord[K comparable, T any](records *map[K]T, key K, kv KeyValue) erro
 		*records = map[K]T{}
 	}
 	(*records)[key] = record
+	return nil
+}
+
+func setRecord[K comparable, T any](records *Records[K, T], key K, kv KeyValue) error {
+	var record T
+	if err := decode(kv, &record); err != nil {
+		return err
+	}
+	records.Set(key, record)
 	return nil
 }
 

@@ -38,14 +38,15 @@ type State struct {
 	Overrides    Overrides            // These values replace the servers' own settings.
 	Rev          int64                // of the last change seen
 
-	Remotes      map[string]Remote            // by name
-	RemoteCopies map[RemoteCopyKey]RemoteCopy // how current each medium's copies are
-	RemoteJobs   map[string]*RemoteJob        // by ID; pointers, since each change copies the map
-	RemoteRules  map[string]RemoteRule        // by name
-	Mirrors      map[string]Mirror            // by name
+	Remotes      map[string]Remote                  // by name
+	RemoteCopies Records[RemoteCopyKey, RemoteCopy] // how current each medium's copies are
+	RemoteJobs   Records[string, *RemoteJob]        // by ID; pointers, since most loops read few fields
+	RemoteRules  map[string]RemoteRule              // by name
+	Mirrors      map[string]Mirror                  // by name
 
 	clock    clock.Record // Others read it through Catalog.Clock.
 	clockRev int64
+	basis    *byte // States that are SameExceptCopies share this pointer.
 }
 
 // view is a State together with the channel that closes when it is replaced.
@@ -206,6 +207,7 @@ func newView(r *raw) (*view, error) {
 		Codes:     make(map[Code]bool),
 		Classes:   make(map[ClassNeed]bool),
 		Rev:       r.rev,
+		basis:     new(byte),
 
 		Certificates: make(map[string]Certificate),
 		Defects:      make(map[DefectKey]Defect),
@@ -253,6 +255,9 @@ func (v *view) clone(events []KeyEvent) *view {
 		n.Certificates = maps.Clone(v.Certificates)
 	}
 	n.cloneRemotes(events)
+	if !onlyCopies(events) {
+		n.basis = new(byte)
+	}
 	return n
 }
 

@@ -108,7 +108,7 @@ func testRestorePausesDeletion(t *testing.T) {
 	rule := &atollv1.SetRemoteRuleRequest{Name: "vms", Remote: "vault", Paths: []string{"vm"}, Keep: "every=1m:1", KeepDeleted: durationpb.New(time.Second)}
 	ok(s.control.SetRemoteRule(ctx, rule))
 	ok(s.control.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "scheduled", Schedule: "every=1m:1"}))
-	eventually(t, "the first copies", func() bool { return copies("vm/purged") > 0 && len(s.cat.State().RemoteJobs) == 0 })
+	eventually(t, "the first copies", func() bool { return copies("vm/purged") > 0 && s.cat.State().RemoteJobs.Len() == 0 })
 	ok(s.control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "vm/purged", Now: true}))
 	backup := backUp(t, s)
 	rule.Keep, rule.KeepDeleted = "every=1m:100", durationpb.New(time.Hour)

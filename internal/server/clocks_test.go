@@ -43,7 +43,7 @@ func addPerishables(t *testing.T, s *Server) {
 		Name: "vms", Remote: "vault", Paths: []string{"vm"}, Keep: "monthly=2", KeepDeleted: durationpb.New(90 * 24 * time.Hour),
 	}))
 	eventually(t, "the first copy", func() bool {
-		return countCopies(t, s) > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(s.cat.State().RemoteJobs)), (*catalog.RemoteJob).Active)
+		return countCopies(t, s) > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(maps.Collect(s.cat.State().RemoteJobs.All()))), (*catalog.RemoteJob).Active)
 	})
 	must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "vm/disk", Now: true}))
 	must(b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "trashed"}))

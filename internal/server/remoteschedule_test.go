@@ -71,7 +71,7 @@ func testRuleOptions(t *testing.T) {
 		must(nil, err)
 		return list.Copies
 	}
-	eventually(t, "the first run", func() bool { return len(copies()) > 0 && len(s.cat.State().RemoteJobs) == 0 })
+	eventually(t, "the first run", func() bool { return len(copies()) > 0 && s.cat.State().RemoteJobs.Len() == 0 })
 	if c := copies(); len(c) != 1 || c[0].Name != "vm/disk" {
 		t.Fatalf("copies: %v", c)
 	}

@@ -27,7 +27,7 @@ func (c choice) current(st *catalog.State, remote string) bool {
 
 // lastCopied returns when this cluster last ended a copy to a remote.
 func lastCopied(st *catalog.State, remote string) (last time.Time) {
-	for _, j := range st.RemoteJobs {
+	for _, j := range st.RemoteJobs.All() {
 		if j.Kind == catalog.JobCopy && j.Remote == remote && j.Ended.After(last) {
 			last = j.Ended
 		}

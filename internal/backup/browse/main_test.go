@@ -41,7 +41,7 @@ func copyToVault(t *testing.T, s *server.Server, media ...string) {
 			select {
 			case <-changed:
 			case <-deadline:
-				t.Fatalf("the copy has not ended: %+v", cat.State().RemoteJobs)
+				t.Fatalf("the copy has not ended: %+v", cat.State().RemoteJob(task.Id))
 			}
 		}
 		if failure := cat.State().RemoteJob(task.Id).Error; failure != "" {

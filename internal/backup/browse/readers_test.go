@@ -73,7 +73,7 @@ func testRetentionSparesAnOpenCopy(t *testing.T) {
 		}))
 		clienttest.Eventually(t, fmt.Sprint("copies of the versions ", want), func() bool {
 			list, _ := c.Remotes.ListCopies(t.Context(), &atollv1.ListCopiesRequest{Remote: "vault"})
-			for _, j := range cat.State().RemoteJobs {
+			for _, j := range cat.State().RemoteJobs.All() {
 				if j.Active() {
 					return false
 				}

@@ -25,6 +25,7 @@ func (g *Manager) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	running := map[string]context.CancelFunc{} // The key is the mirror's ID.
+	var checked *catalog.State
 	for {
 		changed := g.cat.Changed()
 		st, wanted := g.cat.State(), map[string]bool{}
@@ -40,7 +41,10 @@ func (g *Manager) Run(ctx context.Context) {
 					wg.Go(func() { g.repeat(ctx, m, g.maintenanceKey, g.maintain) })
 				}
 			}
-			g.forgetCopies(ctx, st)
+			if !st.SameExceptCopies(checked) {
+				g.forgetCopies(ctx, st)
+				checked = st
+			}
 		}
 		for id, cancel := range running {
 			if !wanted[id] {
@@ -208,10 +212,10 @@ func (g *Manager) report(ctx context.Context, m catalog.Mirror) error {
 // forgetCopies removes the reports about media that are in no mirror with that remote any more.
 func (g *Manager) forgetCopies(ctx context.Context, st *catalog.State) {
 	if !slices.ContainsFunc(slices.Collect(maps.Values(st.Remotes)), func(r catalog.Remote) bool { return r.Kind == catalog.RemoteCluster }) {
-		return // A rule changes the catalog several times for each of its records.
+		return
 	}
 	var remotes map[atoll.MediumID]string
-	for k := range st.RemoteCopies {
+	for k := range st.RemoteCopies.All() {
 		if st.Remotes[k.Remote].Kind != catalog.RemoteCluster {
 			continue
 		}
@@ -225,7 +229,7 @@ func (g *Manager) forgetCopies(ctx context.Context, st *catalog.State) {
 			}
 		}
 		if remotes[k.Medium] != k.Remote && g.cat.RemoveRemoteCopy(ctx, k) != nil {
-			return // The next change of the catalog tries again.
+			return // A later change of the catalog tries again.
 		}
 	}
 }

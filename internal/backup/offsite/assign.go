@@ -26,18 +26,25 @@ func ruleOf(st *catalog.State, remote string, rec catalog.Medium) catalog.Remote
 // AssignRules enters each medium's present rule into the records of its copies, from which status,
 // health and metrics tell what is overdue.
 func AssignRules(ctx context.Context, cat *catalog.Catalog) error {
+	_, err := assignRules(ctx, cat)
+	return err
+}
+
+// assignRules is AssignRules, and returns how many media it has read.
+func assignRules(ctx context.Context, cat *catalog.Catalog) (read int64, _ error) {
 	inUse := len(cat.State().RemoteRules) > 0
-	for _, c := range cat.State().RemoteCopies {
+	for _, c := range cat.State().RemoteCopies.All() {
 		inUse = inUse || c.Rule != "" && !c.Trashed
 	}
 	if !inUse {
-		return nil
+		return 0, nil
 	}
 	var failure error
 	err := cat.EachMedium(ctx, "", func(rec catalog.Medium) {
+		read++
 		st, now := cat.State(), cat.Clock().Now()
 		for remote := range st.Remotes {
-			rule, c := ruleOf(st, remote, rec), st.RemoteCopies[catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote}]
+			rule, c := ruleOf(st, remote, rec), st.RemoteCopies.Get(catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote})
 			if !assign(&c, rule, now) {
 				continue
 			}
@@ -50,7 +57,7 @@ func AssignRules(ctx context.Context, cat *catalog.Catalog) error {
 			}
 		}
 	})
-	return cmp.Or(err, failure)
+	return read, cmp.Or(err, failure)
 }
 
 // assign gives a record to a rule, or to none, and reports whether that has changed it. A rule

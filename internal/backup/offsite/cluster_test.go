@@ -73,10 +73,10 @@ func TestChooseCluster(t *testing.T) {
 }
 
 func TestSchedulesAsRules(t *testing.T) {
-	st := &catalog.State{RemoteCopies: map[catalog.RemoteCopyKey]catalog.RemoteCopy{}}
+	st := &catalog.State{}
 	for i := range catalog.MaxRulePaths + 3 {
 		key := catalog.RemoteCopyKey{Medium: atoll.MediumID(i), Remote: "vault"}
-		st.RemoteCopies[key] = catalog.RemoteCopy{Name: fmt.Sprint("m", i), Scheduled: i != 0, Trashed: i == 1, Keep: "daily=7", Interval: time.Hour}
+		st.RemoteCopies.Set(key, catalog.RemoteCopy{Name: fmt.Sprint("m", i), Scheduled: i != 0, Trashed: i == 1, Keep: "daily=7", Interval: time.Hour})
 	}
 	got := schedulesAsRules(st)
 	if len(got) != 2 || got[0].Name == got[1].Name || len(got[1].Paths) != 1 || got[1].Keep != "every=1h0m0s:1,daily=7" {

@@ -37,7 +37,7 @@ func reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, sto
 		keys[h.source] = remote.MediumKey(h.copies[0].ID)
 		byPrefix[keys[h.source]] = h.copies
 	}
-	for key, state := range st.RemoteCopies {
+	for key, state := range st.RemoteCopies.All() {
 		own := sourceName(st.Cluster.ID, key.Medium)
 		if key.Remote != store.name || source != "" && source != own {
 			continue
@@ -155,5 +155,5 @@ func verdictsOf(result remote.VerifyResult, readData bool) verdicts {
 }
 
 func (r *Runner) copyState(j *job) catalog.RemoteCopy {
-	return r.cat.State().RemoteCopies[catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}]
+	return r.cat.State().RemoteCopies.Get(catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote})
 }

@@ -29,7 +29,7 @@ type relative struct {
 func NewFamilies(store *Store, cat *catalog.Catalog, copies []Copy) *Families {
 	f := &Families{store: store, cat: cat, shared: map[string]bool{}, started: map[string][]relative{}, resumable: map[string]bool{}}
 	sizes := map[string]int{}
-	for _, j := range cat.State().RemoteJobs {
+	for _, j := range cat.State().RemoteJobs.All() {
 		if j.Temporary && resumable(*j) {
 			f.resumable[remote.MediumKey(j.CopyID)] = true
 			sizes[remote.FamilyKey(j.CopyID)]++

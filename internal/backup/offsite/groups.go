@@ -145,7 +145,7 @@ func (p policy) periods() ([]settings.Rule, error) {
 // policiesOf returns the retention of this cluster's media at a remote, by their sources.
 func policiesOf(st *catalog.State, remote string) map[string]policy {
 	policies := map[string]policy{}
-	for key, c := range st.RemoteCopies {
+	for key, c := range st.RemoteCopies.All() {
 		rule, ruled := st.RemoteRules[c.Rule]
 		switch source := sourceName(st.Cluster.ID, key.Medium); {
 		case key.Remote != remote:
@@ -251,9 +251,15 @@ func unaffectedBy(h history, copies []Copy) []Copy {
 
 // awaitsGroup reports whether other copies of a job's group are still expected to arrive.
 func awaitsGroup(st *catalog.State, j catalog.RemoteJob) bool {
-	for _, other := range st.RemoteJobs {
-		c := st.RemoteCopies[catalog.RemoteCopyKey{Medium: other.Medium, Remote: other.Remote}]
-		if j.Group.ID != "" && other.Group.ID == j.Group.ID && other.Active() && c.Error == "" && c.Last.Version < other.Version {
+	if j.Group.ID == "" {
+		return false
+	}
+	for _, other := range st.RemoteJobs.All() {
+		if other.Group.ID != j.Group.ID || !other.Active() {
+			continue
+		}
+		c := st.RemoteCopies.Get(catalog.RemoteCopyKey{Medium: other.Medium, Remote: other.Remote})
+		if c.Error == "" && c.Last.Version < other.Version {
 			return true
 		}
 	}

@@ -174,7 +174,8 @@ func TestDueRules(t *testing.T) {
 		{name: "a copy is stuck", ago: 13 * time.Hour, job: catalog.RemoteJob{Rule: "r", Scheduled: true, Failures: stuckAfter}, want: true},
 	} {
 		rule := catalog.RemoteRule{Name: "r", Keep: "daily=1", Paused: c.paused, State: catalog.RuleState{Last: now.Add(-c.ago), Partial: c.partial}}
-		st := &catalog.State{RemoteRules: map[string]catalog.RemoteRule{"r": rule}, RemoteJobs: map[string]*catalog.RemoteJob{"j": &c.job}}
+		st := &catalog.State{RemoteRules: map[string]catalog.RemoteRule{"r": rule}}
+		st.RemoteJobs.Set("j", &c.job)
 		if got := len(dueRules(st, now)) > 0; got != c.want {
 			t.Errorf("%s: due is %v", c.name, got)
 		}
@@ -196,9 +197,9 @@ func TestRuleRetries(t *testing.T) {
 	} {
 		c.record.Rule = "r"
 		st := &catalog.State{
-			RemoteRules:  map[string]catalog.RemoteRule{"r": {Name: "r", Keep: "daily=1", State: catalog.RuleState{Last: monday, Retries: c.retries}}},
-			RemoteCopies: map[catalog.RemoteCopyKey]catalog.RemoteCopy{{}: c.record},
+			RemoteRules: map[string]catalog.RemoteRule{"r": {Name: "r", Keep: "daily=1", State: catalog.RuleState{Last: monday, Retries: c.retries}}},
 		}
+		st.RemoteCopies.Set(catalog.RemoteCopyKey{}, c.record)
 		if got := len(dueRules(st, now)) > 0; got != c.want {
 			t.Errorf("%s: due is %v", c.name, got)
 		}

@@ -60,12 +60,12 @@ func (s *site) mostOpen(fn func()) (most int) {
 func (s *site) awaitRun(after time.Time) {
 	clienttest.Eventually(s.t, "the rule's copies", func() bool {
 		st := s.cat.State()
-		for _, c := range st.RemoteCopies {
+		for _, c := range st.RemoteCopies.All() {
 			if c.Last.Time.Before(after) {
 				return false
 			}
 		}
-		return len(st.RemoteCopies) > 0 && len(st.RemoteJobs) == 0
+		return st.RemoteCopies.Len() > 0 && st.RemoteJobs.Len() == 0
 	})
 	if failure := s.cat.State().RemoteRules["all"].State.Error; failure != "" {
 		s.t.Fatal(failure)
@@ -269,7 +269,7 @@ func TestLargeRulesDueTogether(t *testing.T) {
 		time.AfterFunc(15*time.Second, second)
 		versions, errs := s.snapshot(t.Context(), append(names, "other"))
 		s.ok(nil, errors.Join(errs...))
-		clienttest.Eventually(t, "the rule's copies", func() bool { return len(s.cat.State().RemoteJobs) == 0 })
+		clienttest.Eventually(t, "the rule's copies", func() bool { return s.cat.State().RemoteJobs.Len() == 0 })
 		for _, v := range versions[:len(names)] {
 			list, err := s.api.Versions.ListVersions(t.Context(), &atollv1.ListVersionsRequest{Name: v.Medium})
 			if v.Number != 3 || len(list.GetVersions()) != 2 || list.Versions[0].Number != 2 {

@@ -33,7 +33,7 @@ func (l Listing) ExpiringWithRule(ctx context.Context, cat *catalog.Catalog, rul
 	changed.RemoteRules[rule.Name] = rule
 
 	before, after, members := map[string]policy{}, map[string]policy{}, map[string]bool{}
-	for key, c := range st.RemoteCopies {
+	for key, c := range st.RemoteCopies.All() {
 		next, _ := changed.RuleOf(rule.Remote, c.Name)
 		if key.Remote != rule.Remote || next.Name == "" {
 			continue

@@ -78,7 +78,8 @@ func TestPreviewOfSchedules(t *testing.T) {
 		c.Medium = sourceName(atoll.UUID{}, 1)
 		copies = append(copies, c)
 	}
-	st := &catalog.State{RemoteCopies: map[catalog.RemoteCopyKey]catalog.RemoteCopy{{Medium: 1, Remote: "vault"}: {Scheduled: true, Keep: "daily=3"}}}
+	st := &catalog.State{}
+	st.RemoteCopies.Set(catalog.RemoteCopyKey{Medium: 1, Remote: "vault"}, catalog.RemoteCopy{Scheduled: true, Keep: "daily=3"})
 	got, err := newListing("vault", copies, nil).ExpiringWithSchedules(st, map[atoll.MediumID]string{1: "daily=1"})
 	if err != nil || labels(got) != "a@1 a@2" {
 		t.Errorf("%q, %v", labels(got), err)

@@ -114,8 +114,8 @@ func (p *publisher) updateLeases(ctx context.Context, st *catalog.State) error {
 	if err != nil {
 		return err
 	}
-	maps.DeleteFunc(p.leases, func(id string, _ time.Time) bool { return st.RemoteJobs[id] == nil })
-	for id, j := range st.RemoteJobs {
+	maps.DeleteFunc(p.leases, func(id string, _ time.Time) bool { return st.RemoteJobs.Get(id) == nil })
+	for id, j := range st.RemoteJobs.All() {
 		renewed, seen := p.leases[id]
 		due, update, next := time.Since(renewed) > renewEvery, (*remote.Remote).Lease, time.Now()
 		if unfinished[id] == "" {
@@ -152,12 +152,12 @@ func (p *publisher) updateLabels(ctx context.Context, st *catalog.State) error {
 		p.surveyed = time.Now()
 	}
 	ids := slices.Collect(maps.Keys(p.media))
-	for key := range st.RemoteCopies {
+	for key := range st.RemoteCopies.All() {
 		if _, known := p.media[key.Medium]; !known && key.Remote == p.remote.Name {
 			ids = append(ids, key.Medium)
 		}
 	}
-	for _, j := range st.RemoteJobs { // A medium may have been copied and purged since the last pass.
+	for _, j := range st.RemoteJobs.All() { // A medium may have been copied and purged since the last pass.
 		if _, known := p.media[j.Medium]; !known && j.Kind == catalog.JobCopy && j.Remote == p.remote.Name {
 			ids = append(ids, j.Medium)
 		}
@@ -181,7 +181,7 @@ func (p *publisher) updateLabels(ctx context.Context, st *catalog.State) error {
 }
 
 func (p *publisher) lastCopy(st *catalog.State, id atoll.MediumID) string {
-	return st.RemoteCopies[catalog.RemoteCopyKey{Medium: id, Remote: p.remote.Name}].Last.ID
+	return st.RemoteCopies.Get(catalog.RemoteCopyKey{Medium: id, Remote: p.remote.Name}).Last.ID
 }
 
 // check corrects the label of one source, or of all of this cluster's for "".

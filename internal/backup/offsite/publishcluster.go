@@ -155,7 +155,7 @@ func savedRules(st *catalog.State, remote string) (saved []SavedRule) {
 // can be paused. Media with the same store, interval and retention share a rule.
 func schedulesAsRules(st *catalog.State) (rules []catalog.RemoteRule) {
 	byName := map[string]catalog.RemoteRule{}
-	for key, c := range st.RemoteCopies {
+	for key, c := range st.RemoteCopies.All() {
 		periods, err := settings.ParseSchedule(c.Keep)
 		if !c.Scheduled || c.Rule != "" || c.Trashed || err != nil {
 			continue

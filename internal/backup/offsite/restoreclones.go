@@ -40,7 +40,7 @@ func (s *Store) intactCopies(ctx context.Context, ids []string) (copies []Copy, 
 func (v *versionRestore) withOrigins(ctx context.Context, earlier []Copy, last Copy) ([]Copy, error) {
 	var ids []string
 	waiting := map[string][]atoll.MediumID{}
-	for _, j := range v.cat.State().RemoteJobs {
+	for _, j := range v.cat.State().RemoteJobs.All() {
 		if j.Parent == v.job.ID && j.Active() {
 			ids, waiting[j.Origin] = append(ids, j.Origin), append(waiting[j.Origin], j.Medium)
 		}

@@ -23,7 +23,7 @@ func unfinishedRestores(ctx context.Context, cat *catalog.Catalog, st *catalog.S
 	copies := map[string]string{}
 	var failed []catalog.RemoteJob
 	var ids []atoll.MediumID
-	for id, j := range st.RemoteJobs {
+	for id, j := range st.RemoteJobs.All() {
 		switch {
 		case j.Kind != catalog.JobRestore:
 		case j.Active():
@@ -79,7 +79,7 @@ func (s *Store) copiesToLease(ctx context.Context, j catalog.RemoteJob) ([]strin
 // ResumeRestore restarts the failed job that restored want's copy into want's medium, with want's
 // remote and rate. It returns ErrNotExist if there is none.
 func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.RemoteJob) (catalog.RemoteJob, error) {
-	for id, failed := range cat.State().RemoteJobs {
+	for id, failed := range cat.State().RemoteJobs.All() {
 		same := failed.Medium == want.Medium && failed.CopyID == want.CopyID && failed.Versions == want.Versions && failed.MarkedOnly == want.MarkedOnly
 		holesOverOtherData := failed.Shared && want.AllowHoles
 		endedForGood := !failed.Active() && !resumable(*failed)

@@ -129,7 +129,7 @@ func (p *retentionPass) list(ctx context.Context) (parts []func(context.Context)
 func (p *retentionPass) recordOf(h history) (atoll.MediumID, catalog.RemoteCopy) {
 	st := p.cat.State()
 	if id, ours := h.idIn(st.Cluster.ID.String()); ours {
-		return id, st.RemoteCopies[catalog.RemoteCopyKey{Medium: id, Remote: p.job.Remote}]
+		return id, st.RemoteCopies.Get(catalog.RemoteCopyKey{Medium: id, Remote: p.job.Remote})
 	}
 	return 0, catalog.RemoteCopy{}
 }
@@ -173,7 +173,7 @@ func (p *retentionPass) expiredBySource(ctx context.Context, list Listing) (medi
 // learnDamage finds the copies in h whose damage the store has no note of, and reports whether all are known.
 func (p *retentionPass) learnDamage(ctx context.Context, h history) bool {
 	id, state := p.recordOf(h)
-	before := p.before.RemoteCopies[catalog.RemoteCopyKey{Medium: id, Remote: p.job.Remote}]
+	before := p.before.RemoteCopies.Get(catalog.RemoteCopyKey{Medium: id, Remote: p.job.Remote})
 	if !state.Damage.Unnoted && !before.Damage.Unnoted {
 		return true
 	}
@@ -271,7 +271,7 @@ func (p *retentionPass) fail(ctx context.Context, id atoll.MediumID, cause error
 // beingRead reports whether an active job of this cluster needs a copy. Unlike a lease, that can be
 // known when the store is full.
 func beingRead(st *catalog.State, id string) bool {
-	for _, j := range st.RemoteJobs {
+	for _, j := range st.RemoteJobs.All() {
 		if j.CopyID == id && j.Active() {
 			return true
 		}

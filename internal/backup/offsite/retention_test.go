@@ -251,7 +251,7 @@ func TestChangedRetentionStartsOneJob(t *testing.T) {
 		v.keep("a", keep)
 		v.keep("b", keep)
 		v.ok(nil, v.startRetention(t.Context(), v.cat.State()))
-		if jobs := len(v.cat.State().RemoteJobs); jobs != 1 || v.record("b").RetentionDue != (i > 0) {
+		if jobs := v.cat.State().RemoteJobs.Len(); jobs != 1 || v.record("b").RetentionDue != (i > 0) {
 			t.Errorf("%s: %d jobs, %+v", keep, jobs, v.record("b"))
 		}
 	}

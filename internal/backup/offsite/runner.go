@@ -84,7 +84,7 @@ type Runner struct {
 	// Only Run's goroutine uses these.
 	running   map[string]*job
 	throttles map[string]*qos.Throttle // The key is the remote's name.
-	due       []catalog.RemoteJob      // dueJobs has returned these jobs at dueAt, and they have not been started since.
+	due       []*catalog.RemoteJob     // dueJobs has returned these jobs at dueAt, and they have not been started since.
 	dueAt     time.Time
 }
 
@@ -134,7 +134,7 @@ func (r *Runner) Run(ctx context.Context) {
 	for {
 		changed, st := r.cat.Changed(), r.cat.State()
 		var later <-chan time.Time
-		if len(st.RemoteJobs)+len(r.running) > 0 {
+		if st.RemoteJobs.Len()+len(r.running) > 0 {
 			later = time.After(lookEvery)
 			r.supervise(st)
 			for _, rec := range r.startable(st) {
@@ -170,7 +170,7 @@ func (r *Runner) Run(ctx context.Context) {
 // supervise stops the jobs that were canceled, and applies changed rates.
 func (r *Runner) supervise(st *catalog.State) {
 	for id, j := range r.running {
-		if now, is := st.RemoteJobs[id]; !is || now.Cancel {
+		if now, is := st.RemoteJobs.Lookup(id); !is || now.Cancel {
 			j.stop(context.Canceled)
 		}
 	}
@@ -201,13 +201,13 @@ func (r *Runner) startable(st *catalog.State) (start []catalog.RemoteJob) {
 	if !session.Valid() || st.Restored != nil {
 		return nil
 	}
-	if len(st.RemoteJobs) <= fewJobs || time.Since(r.dueAt) >= lookEvery {
+	if st.RemoteJobs.Len() <= fewJobs || time.Since(r.dueAt) >= lookEvery {
 		r.due, r.dueAt = nil, time.Now()
 		for _, j := range dueJobs(st, session.ID(), r.cat.Clock().Now()) {
 			switch {
 			case r.running[j.ID] != nil:
 			case j.Cancel && len(start) < maxEnding: // A canceled job only has to be ended, and needs no slot.
-				start = append(start, j)
+				start = append(start, *j)
 			default:
 				r.due = append(r.due, j)
 			}
@@ -218,7 +218,7 @@ func (r *Runner) startable(st *catalog.State) (start []catalog.RemoteJob) {
 		if r.due[0].Kind == catalog.JobCopy && r.due[0].Rule != "" && r.opts.Control.TakesLargeSnapshot() {
 			continue
 		}
-		if j, is := st.RemoteJobs[r.due[0].ID]; is && j.Active() && j.Process == r.due[0].Process && j.Failures == r.due[0].Failures {
+		if j, is := st.RemoteJobs.Lookup(r.due[0].ID); is && j.Active() && j.Process == r.due[0].Process && j.Failures == r.due[0].Failures {
 			start, free = append(start, *j), free-1
 		}
 	}
@@ -229,19 +229,21 @@ func (r *Runner) startable(st *catalog.State) (start []catalog.RemoteJob) {
 // a living process. Of the copies of one medium to one remote, only the oldest is due. The same
 // holds for the copies that have found one store full, so that those that fit get their turn,
 // and for those that may send the same ancestor's data. A clone's restore waits for its parent's.
-func dueJobs(st *catalog.State, me atoll.UUID, now time.Time) []catalog.RemoteJob {
-	var jobs []catalog.RemoteJob
-	for _, j := range st.RemoteJobs {
+func dueJobs(st *catalog.State, me atoll.UUID, now time.Time) []*catalog.RemoteJob {
+	var jobs []*catalog.RemoteJob
+	for _, j := range st.RemoteJobs.All() {
 		if j.Active() {
-			jobs = append(jobs, *j)
+			jobs = append(jobs, j)
 		}
 	}
-	slices.SortFunc(jobs, func(a, b catalog.RemoteJob) int { return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID)) })
-	copying := map[catalog.RemoteCopyKey]bool{}
-	sending := map[catalog.RemoteCopyKey]bool{}
+	slices.SortFunc(jobs, func(a, b *catalog.RemoteJob) int {
+		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID))
+	})
+	copying := make(map[catalog.RemoteCopyKey]bool, len(jobs))
+	sending := make(map[catalog.RemoteCopyKey]bool, len(jobs))
 	full := map[string]bool{}
-	return slices.DeleteFunc(jobs, func(j catalog.RemoteJob) bool {
-		parent, linked := st.RemoteJobs[j.Parent]
+	return slices.DeleteFunc(jobs, func(j *catalog.RemoteJob) bool {
+		parent, linked := st.RemoteJobs.Lookup(j.Parent)
 		queued := linked && parent.Active()
 		if key := (catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}); j.Kind == catalog.JobCopy {
 			queued, copying[key] = copying[key], true

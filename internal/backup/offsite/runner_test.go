@@ -14,7 +14,7 @@ import (
 
 func TestDueJobs(t *testing.T) {
 	me, other, dead := atoll.UUID{1}, atoll.UUID{2}, atoll.UUID{3}
-	st := &catalog.State{Processes: map[atoll.UUID]catalog.Process{me: {}, other: {}}, RemoteJobs: map[string]*catalog.RemoteJob{}}
+	st := &catalog.State{Processes: map[atoll.UUID]catalog.Process{me: {}, other: {}}}
 	for i, j := range []catalog.RemoteJob{
 		{ID: "ended", Kind: catalog.JobCopy, Medium: 1, Ended: monday},
 		{ID: "mine", Kind: catalog.JobCopy, Medium: 1, Process: me},
@@ -35,7 +35,7 @@ func TestDueJobs(t *testing.T) {
 		{ID: "clock-was-ahead", Kind: catalog.JobVerify, NotBefore: monday.Add(time.Hour)},
 	} {
 		j.Created = monday.Add(time.Duration(i))
-		st.RemoteJobs[j.ID] = &j
+		st.RemoteJobs.Set(j.ID, &j)
 	}
 	var ids []string
 	for _, j := range dueJobs(st, me, monday) {
@@ -103,8 +103,8 @@ func TestJobCostIsIndependentOfOthers(t *testing.T) {
 		})
 		return bytes
 	}
-	const n, entryBytes = fewJobs + 6, 128 // Each change copies the map of pointers.
-	if few, many := cost(n), cost(10*n); many > few+9*n*entryBytes {
+	const n = fewJobs + 6
+	if few, many := cost(n), cost(10*n); many > few*5/4 {
 		t.Errorf("a job allocates %d bytes among few, and %d among ten times as many", few, many)
 	}
 }

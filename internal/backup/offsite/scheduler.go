@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -21,6 +22,8 @@ const (
 	leadEvery = time.Second
 	// assignEvery is how often the leader compares the rules with the names of all media.
 	assignEvery = 15 * time.Second
+	// assignPerMedium lengthens that pause, so that the load on the catalog does not grow with the number of media.
+	assignPerMedium = 5 * time.Millisecond
 	// ruleLimit bounds the time in which a rule's versions are made and its jobs added. It allows a second
 	// for each of the most media that a rule can have.
 	ruleLimit = 30*time.Minute + catalog.MaxRemoteCopies*time.Second
@@ -48,15 +51,20 @@ func (r *Runner) lead(ctx context.Context) {
 			_ = r.opts.Jobs.Run(ctx, j) // Run logs the error.
 		})
 	}
-	assignRules := func(ctx context.Context) error { return AssignRules(ctx, r.cat) }
+	var media atomic.Int64 // The last assignment has read so many.
+	assignAll := func(ctx context.Context) error {
+		read, err := assignRules(ctx, r.cat)
+		media.Store(read)
+		return err
+	}
 	var assigned time.Time
 	for range retry.Every(ctx, leadEvery) {
 		if !r.leadsRemotes() {
 			continue
 		}
-		if time.Since(assigned) > assignEvery {
+		if time.Since(assigned) > assignEvery+time.Duration(media.Load())*assignPerMedium {
 			assigned = time.Now()
-			start(periodic.Job{Name: "assign media to rules", If: r.leadsRemotes, Timeout: ruleLimit, Run: assignRules})
+			start(periodic.Job{Name: "assign media to rules", If: r.leadsRemotes, Timeout: ruleLimit, Run: assignAll})
 		}
 		for _, rule := range dueRules(r.cat.State(), r.cat.Clock().Now()) {
 			start(r.ruleJob(rule))
@@ -69,7 +77,7 @@ func (r *Runner) lead(ctx context.Context) {
 // leadsRemotes reports whether the cluster uses remotes, and this server has to schedule their work.
 func (r *Runner) leadsRemotes() bool {
 	st := r.cat.State()
-	used := len(st.Remotes)+len(st.RemoteCopies)+len(st.RemoteJobs) > 0
+	used := len(st.Remotes)+st.RemoteCopies.Len()+st.RemoteJobs.Len() > 0
 	return used && st.Restored == nil && r.opts.Leads()
 }
 
@@ -91,18 +99,20 @@ func (r *Runner) ruleJob(rule catalog.RemoteRule) periodic.Job {
 // A group waits for all of the one before, or its media would skip different versions.
 func (r *Runner) startScheduled(ctx context.Context) error {
 	st := r.cat.State() // An earlier state might lack jobs of the previous call.
+	if !anyWanted(st) {
+		return nil
+	}
 	copying := copyingNow(st, func(catalog.RemoteJob) bool { return true })
 	running := map[[2]string]string{} // This maps a remote and a series to a group.
-	for _, j := range st.RemoteJobs {
+	for _, j := range st.RemoteJobs.All() {
 		if holdsUp(*j) {
 			running[[2]string{j.Remote, j.Group.Series}] = j.Group.ID
 		}
 	}
-	for key, c := range st.RemoteCopies {
+	for key, c := range st.RemoteCopies.All() {
 		group := running[[2]string{key.Remote, c.WantedGroup.Series}]
-		wanted := c.Scheduled && c.Wanted != 0 && !c.Trashed
 		behindGroup := group != "" && group != c.WantedGroup.ID
-		if !wanted || copying[key] || behindGroup {
+		if !wanted(c) || copying[key] || behindGroup {
 			continue
 		}
 		_, err := r.cat.AddRemoteJob(ctx, catalog.RemoteJob{
@@ -116,6 +126,18 @@ func (r *Runner) startScheduled(ctx context.Context) error {
 	return nil
 }
 
+// wanted reports whether a medium's schedule has made a version that is to be copied.
+func wanted(c catalog.RemoteCopy) bool { return c.Scheduled && c.Wanted != 0 && !c.Trashed }
+
+func anyWanted(st *catalog.State) bool {
+	for _, c := range st.RemoteCopies.All() {
+		if wanted(c) {
+			return true
+		}
+	}
+	return false
+}
+
 // holdsUp reports whether the next group of a job's series has to wait for the job.
 func holdsUp(j catalog.RemoteJob) bool { return j.Scheduled && j.Active() && j.Failures < stuckAfter }
 
@@ -126,7 +148,7 @@ func rulesBehind(st *catalog.State) (joined, missed map[string]bool) {
 	for name, rule := range st.RemoteRules {
 		missed[name] = rule.State.Partial
 	}
-	for _, c := range st.RemoteCopies {
+	for _, c := range st.RemoteCopies.All() {
 		switch {
 		case c.Trashed || c.Error != "" && c.Lasting:
 		case c.Since.After(st.RemoteRules[c.Rule].State.Last):
@@ -141,7 +163,7 @@ func rulesBehind(st *catalog.State) (joined, missed map[string]bool) {
 // dueRules returns the rules that should copy their media now.
 func dueRules(st *catalog.State, now time.Time) []catalog.RemoteRule {
 	busy := map[string]bool{}
-	for _, j := range st.RemoteJobs {
+	for _, j := range st.RemoteJobs.All() {
 		busy[j.Rule] = busy[j.Rule] || holdsUp(*j)
 	}
 	joined, missed := rulesBehind(st)
@@ -202,11 +224,11 @@ func (r *Runner) startGroup(ctx context.Context, rule catalog.RemoteRule) (failu
 			return
 		}
 		key := catalog.RemoteCopyKey{Medium: rec.ID, Remote: rule.Remote}
-		_, recorded := st.RemoteCopies[key]
+		_, recorded := st.RemoteCopies.Lookup(key)
 		switch size++; {
 		case copying[key]:
 			failure = cmp.Or(failure, fmt.Errorf("an earlier copy of %q keeps failing", rec.Name))
-		case !recorded && len(st.RemoteCopies) >= catalog.MaxRemoteCopies:
+		case !recorded && st.RemoteCopies.Len() >= catalog.MaxRemoteCopies:
 			failure = cmp.Or(failure, fmt.Errorf("%q is left out: a cluster can have %d pairs of a medium and a remote", rec.Name, catalog.MaxRemoteCopies))
 		case mediaset.Mirrored(rec):
 			followers = append(followers, rec)
@@ -263,7 +285,7 @@ func (r *Runner) startMember(ctx context.Context, rule catalog.RemoteRule, group
 // copyingNow returns the media that have an active copy for which counts is true.
 func copyingNow(st *catalog.State, counts func(catalog.RemoteJob) bool) map[catalog.RemoteCopyKey]bool {
 	copying := map[catalog.RemoteCopyKey]bool{}
-	for _, j := range st.RemoteJobs {
+	for _, j := range st.RemoteJobs.All() {
 		if j.Kind == catalog.JobCopy && j.Active() && counts(*j) {
 			copying[catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}] = true
 		}

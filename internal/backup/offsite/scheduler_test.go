@@ -42,7 +42,7 @@ func TestLeadStartsRulesAndSchedules(t *testing.T) {
 			}
 		}
 		finish := func(name string) {
-			for _, j := range v.cat.State().RemoteJobs {
+			for _, j := range v.cat.State().RemoteJobs.All() {
 				if j.Name == name {
 					v.ok(v.update(ctx, *j, func(j *catalog.RemoteJob) { j.Ended = time.Now() }))
 				}
@@ -53,7 +53,7 @@ func TestLeadStartsRulesAndSchedules(t *testing.T) {
 			time.Sleep(5 * leadEvery)
 			synctest.Wait()
 			var jobs []string
-			for _, j := range v.cat.State().RemoteJobs {
+			for _, j := range v.cat.State().RemoteJobs.All() {
 				if j.Kind == catalog.JobCopy {
 					jobs = append(jobs, fmt.Sprintf("%s@%d", j.Name, j.Version))
 				}

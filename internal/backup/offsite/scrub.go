@@ -18,7 +18,7 @@ func (r *Runner) startScrubs(ctx context.Context, st *catalog.State, now time.Ti
 		return nil
 	}
 	running := map[string]bool{}
-	for _, j := range st.RemoteJobs {
+	for _, j := range st.RemoteJobs.All() {
 		if j.Scrub != nil && j.Active() {
 			running[j.Remote] = true
 		}

@@ -34,7 +34,7 @@ func (s *Store) AbandonUnfinished(ctx context.Context, st *catalog.State) error 
 
 func (s *Store) sourcesInProgress(st *catalog.State) map[string]bool {
 	sources := map[string]bool{}
-	for _, j := range st.RemoteJobs {
+	for _, j := range st.RemoteJobs.All() {
 		if j.Kind == catalog.JobCopy && j.Remote == s.name && j.Active() {
 			maps.Copy(sources, sourcesOfJob(st, *j))
 		}
@@ -105,12 +105,12 @@ func (r *Runner) freeSpace(ctx context.Context, store *Store, j *job) error {
 // one, which may have missed the change.
 func (r *Runner) startRetention(ctx context.Context, st *catalog.State) error {
 	running, added := map[string]bool{}, map[string]bool{}
-	for _, j := range st.RemoteJobs {
+	for _, j := range st.RemoteJobs.All() {
 		if j.Kind == catalog.JobPrune && j.Scheduled && j.Active() {
 			running[j.Remote] = true
 		}
 	}
-	for key, c := range st.RemoteCopies {
+	for key, c := range st.RemoteCopies.All() {
 		if !c.RetentionDue || running[key.Remote] || st.DeletionPaused() {
 			continue
 		}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -29,7 +27,9 @@ const (
 func (r *Runner) upkeep(ctx context.Context) error {
 	st := r.cat.State()
 	if len(r.stale) == 0 {
-		r.stale = slices.Collect(maps.Keys(st.RemoteCopies))
+		for key := range st.RemoteCopies.All() {
+			r.stale = append(r.stale, key)
+		}
 	}
 	err := errors.Join(r.forgetJobs(ctx, st, r.cat.Clock().Now()), r.startRetention(ctx, st), r.startScrubs(ctx, st, r.cat.Clock().Now()))
 	for i := 0; i < refreshBatch && len(r.stale) > 0; i++ {
@@ -44,10 +44,10 @@ func (r *Runner) forgetJobs(ctx context.Context, st *catalog.State, now time.Tim
 		return err
 	}
 	keep := keepEnded
-	if len(st.RemoteJobs) > manyJobs {
+	if st.RemoteJobs.Len() > manyJobs {
 		keep = keepBriefly
 	}
-	for id, j := range st.RemoteJobs {
+	for id, j := range st.RemoteJobs.All() {
 		if resumable(*j) && unfinished[id] != "" {
 			continue
 		}
@@ -64,7 +64,7 @@ func (r *Runner) forgetJobs(ctx context.Context, st *catalog.State, now time.Tim
 // refresh brings a record up to date with its medium's name, state and schedule.
 func (r *Runner) refresh(ctx context.Context, key catalog.RemoteCopyKey) error {
 	st := r.cat.State()
-	c, is := st.RemoteCopies[key]
+	c, is := st.RemoteCopies.Lookup(key)
 	if !is {
 		return nil
 	}

@@ -91,7 +91,7 @@ func (l *EventLog) Run(ctx context.Context, cat *catalog.Catalog) {
 			if !leader.IsZero() && (seen == nil || leader != l.opts.Session().ID()) {
 				seen = st
 			}
-		} else if st != seen {
+		} else if !st.SameExceptCopies(seen) {
 			for _, e := range controller.Events(seen, st) {
 				l.Note(ctx, e)
 			}

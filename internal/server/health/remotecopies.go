@@ -18,7 +18,7 @@ import (
 // change with the time, since every change is written to the catalog.
 func copyProblems(st *catalog.State, now time.Time) (out []catalog.Problem) {
 	overdue, failed := map[string][]catalog.RemoteCopy{}, map[string][]catalog.RemoteCopy{}
-	for key, c := range st.RemoteCopies {
+	for key, c := range st.RemoteCopies.All() {
 		if c.Overdue(now) {
 			overdue[key.Remote] = append(overdue[key.Remote], c)
 		} else if c.Error != "" && !c.Trashed {
@@ -130,7 +130,7 @@ func (c copyCollector) collect(st *catalog.State, now time.Time, out chan<- prom
 	overdue, failed := map[string]float64{}, map[string]float64{}
 	// Just after a rename two records may have one name, and a repeated series fails the whole scrape.
 	byName := map[[2]string]catalog.RemoteCopy{}
-	for key, state := range st.RemoteCopies {
+	for key, state := range st.RemoteCopies.All() {
 		if labels := [2]string{state.Name, key.Remote}; !state.Trashed && !state.Last.Time.Before(byName[labels].Last.Time) {
 			byName[labels] = state
 		}

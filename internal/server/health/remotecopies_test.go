@@ -15,9 +15,9 @@ import (
 var copiedAt = time.Date(2026, 1, 5, 12, 0, 0, 0, time.UTC)
 
 func stateWithCopies(copies ...catalog.RemoteCopy) *catalog.State {
-	st := &catalog.State{Remotes: map[string]catalog.Remote{"vault": {}}, RemoteCopies: map[catalog.RemoteCopyKey]catalog.RemoteCopy{}}
+	st := &catalog.State{Remotes: map[string]catalog.Remote{"vault": {}}}
 	for i, c := range copies {
-		st.RemoteCopies[catalog.RemoteCopyKey{Medium: atoll.MediumID(i + 1), Remote: "vault"}] = c
+		st.RemoteCopies.Set(catalog.RemoteCopyKey{Medium: atoll.MediumID(i + 1), Remote: "vault"}, c)
 	}
 	return st
 }

@@ -13,7 +13,7 @@ import (
 func storeDamageProblems(st *catalog.State) (out []catalog.Problem) {
 	newest, older := map[string][]catalog.RemoteCopy{}, map[string][]catalog.RemoteCopy{}
 	unnoted := map[string]bool{}
-	for key, c := range st.RemoteCopies {
+	for key, c := range st.RemoteCopies.All() {
 		unnoted[key.Remote] = unnoted[key.Remote] || c.Damage.Unnoted
 		if c.Damage.Newest && !c.Trashed {
 			newest[key.Remote] = append(newest[key.Remote], c)

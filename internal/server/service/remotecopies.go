@@ -172,7 +172,7 @@ func (b *Backend) SetRemoteSchedule(ctx context.Context, q *atollv1.SetRemoteSch
 	}
 	// The retention is fixed now. The medium's owner may change its schedule, and must not be able
 	// to delete copies in that way.
-	before := b.cat.State().RemoteCopies[catalog.RemoteCopyKey{Medium: rec.ID, Remote: q.Remote}]
+	before := b.cat.State().RemoteCopies.Get(catalog.RemoteCopyKey{Medium: rec.ID, Remote: q.Remote})
 	keep, err := settings.NormalizeSchedule(cmp.Or(q.Keep, before.Keep, settings.Of(rec).Schedule))
 	if err == nil && keep == "" {
 		err = fmt.Errorf("the retention has no rule: %w", atoll.ErrInvalid)
@@ -221,7 +221,7 @@ func (b *Backend) endRemoteSchedule(ctx context.Context, rec catalog.Medium, rem
 	if _, err := b.findRemote(ctx, remote); err != nil {
 		return nil, err
 	}
-	if !b.cat.State().RemoteCopies[catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote}].Scheduled {
+	if !b.cat.State().RemoteCopies.Get(catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote}).Scheduled {
 		return nil, fmt.Errorf("%s is not copied to remote %q by schedule: %w", naming.Called(rec), remote, atoll.ErrInvalid)
 	}
 	c, err := b.cat.UpdateRemoteCopy(ctx, rec, remote, func(c *catalog.RemoteCopy) {
@@ -230,7 +230,7 @@ func (b *Backend) endRemoteSchedule(ctx context.Context, rec catalog.Medium, rem
 	if err != nil {
 		return nil, err
 	}
-	for _, j := range b.cat.State().RemoteJobs {
+	for _, j := range b.cat.State().RemoteJobs.All() {
 		if j.Scheduled && j.Active() && j.Medium == rec.ID && j.Remote == remote {
 			if _, err := offsite.Cancel(ctx, b.cat, j.ID); err != nil && !errors.Is(err, atoll.ErrNotExist) {
 				return nil, err

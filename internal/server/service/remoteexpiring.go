@@ -71,7 +71,7 @@ func (b *Backend) expiringWithSchedules(ctx context.Context, schedules []*atollv
 		if err != nil {
 			return nil, err
 		}
-		before, recorded := st.RemoteCopies[catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote}]
+		before, recorded := st.RemoteCopies.Lookup(catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote})
 		keep, err := settings.NormalizeSchedule(cmp.Or(q.GetKeep(), before.Keep, settings.Of(rec).Schedule))
 		if err != nil {
 			return nil, err

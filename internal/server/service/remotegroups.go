@@ -26,7 +26,7 @@ func (b *Backend) wantTogether(ctx context.Context, remote string, names []strin
 		if err != nil {
 			return err
 		}
-		c := b.cat.State().RemoteCopies[catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote}]
+		c := b.cat.State().RemoteCopies.Get(catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote})
 		if !c.Scheduled {
 			return fmt.Errorf("%s is not copied to remote %q by schedule: %w", naming.Called(rec), remote, atoll.ErrInvalid)
 		}
@@ -91,7 +91,7 @@ func seriesOf(st *catalog.State, j catalog.RemoteJob) string {
 	if rule, ruled := st.RuleOf(j.Remote, j.Name); ruled {
 		return rule.Name
 	}
-	if c := st.RemoteCopies[catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}]; c.Scheduled && st.Cluster.Level >= catalog.LevelRules {
+	if c := st.RemoteCopies.Get(catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}); c.Scheduled && st.Cluster.Level >= catalog.LevelRules {
 		return catalog.ScheduleSeries(c.Interval)
 	}
 	resumed := catalog.State{RemoteRules: map[string]catalog.RemoteRule{}}

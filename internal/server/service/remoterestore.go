@@ -141,9 +141,9 @@ func (b *Backend) newChooser(ctx context.Context, store *offsite.Store, q *atoll
 }
 
 // unfinishedRestores returns the restores among jobs that run or have failed, by their media's present names.
-func (b *Backend) unfinishedRestores(ctx context.Context, jobs map[string]*catalog.RemoteJob) (map[string]offsite.EarlierRestore, error) {
+func (b *Backend) unfinishedRestores(ctx context.Context, jobs catalog.Records[string, *catalog.RemoteJob]) (map[string]offsite.EarlierRestore, error) {
 	byMedium := map[atoll.MediumID]catalog.RemoteJob{}
-	for _, j := range jobs {
+	for _, j := range jobs.All() {
 		if j.Kind == catalog.JobRestore && (j.Active() || j.Error != "") {
 			byMedium[j.Medium] = *j
 		}
@@ -188,11 +188,11 @@ func (b *Backend) planRestore(ctx context.Context, store *offsite.Store, q *atol
 }
 
 // abandonedRestore reports whether a medium is incomplete and none of jobs fills it.
-func abandonedRestore(rec catalog.Medium, jobs map[string]*catalog.RemoteJob) bool {
+func abandonedRestore(rec catalog.Medium, jobs catalog.Records[string, *catalog.RemoteJob]) bool {
 	if settings.Incomplete.Of(rec) == "" || settings.Mirror.Of(rec) != "" {
 		return false
 	}
-	for _, j := range jobs {
+	for _, j := range jobs.All() {
 		if j.Medium == rec.ID && j.Active() {
 			return false
 		}

@@ -112,8 +112,8 @@ func (b *Backend) ruleNotes(ctx context.Context, before *catalog.State, rule cat
 			notes = append(notes, fmt.Sprintf("nothing is called %q yet", path))
 		}
 	}
-	for key, c := range b.cat.State().RemoteCopies {
-		switch old := before.RemoteCopies[key]; {
+	for key, c := range b.cat.State().RemoteCopies.All() {
+		switch old := before.RemoteCopies.Get(key); {
 		case key.Remote != rule.Remote || c.Trashed || rule.Paused || !rule.Covers(c.Name):
 		case old.Scheduled:
 			notes = append(notes, "the rule replaces its media's remote schedules; their copies stay")
@@ -183,7 +183,7 @@ func (b *Backend) RemoveRemoteRule(ctx context.Context, q *atollv1.RemoveRemoteR
 }
 
 func (b *Backend) cancelRuleJobs(ctx context.Context, rule string) error {
-	for _, j := range b.cat.State().RemoteJobs {
+	for _, j := range b.cat.State().RemoteJobs.All() {
 		if j.Rule == rule && j.Active() {
 			if _, err := offsite.Cancel(ctx, b.cat, j.ID); err != nil && !errors.Is(err, atoll.ErrNotExist) {
 				return err
@@ -234,7 +234,7 @@ func ruleMessage(st *catalog.State, r catalog.RemoteRule) *atollv1.RemoteRule {
 	if !r.State.Last.IsZero() {
 		out.Last = timestamppb.New(r.State.Last)
 	}
-	for _, c := range st.RemoteCopies {
+	for _, c := range st.RemoteCopies.All() {
 		if c.Rule == r.Name && !c.Trashed {
 			out.Media++
 		}

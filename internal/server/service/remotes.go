@@ -236,7 +236,7 @@ func (b *Backend) RemoveRemote(ctx context.Context, q *atollv1.RemoveRemoteReque
 	if rules := st.RulesFor(r.Name); len(rules) > 0 && !q.Force {
 		return nil, api.WithHint(fmt.Errorf("rule %q uses remote %q: %w", rules[0].Name, r.Name, atoll.ErrBusy), "--force removes its rules too")
 	}
-	for key, c := range st.RemoteCopies {
+	for key, c := range st.RemoteCopies.All() {
 		switch {
 		case key.Remote != r.Name || c.Interval == 0 || c.Rule != "":
 		case !r.IsStore():
@@ -245,7 +245,7 @@ func (b *Backend) RemoveRemote(ctx context.Context, q *atollv1.RemoveRemoteReque
 			return nil, api.WithHint(fmt.Errorf("%q is copied to remote %q by schedule: %w", c.Name, r.Name, atoll.ErrBusy), "--force ends the schedules too")
 		}
 	}
-	for _, j := range st.RemoteJobs {
+	for _, j := range st.RemoteJobs.All() {
 		if j.Remote != r.Name || !j.Active() {
 			continue
 		}
@@ -268,7 +268,7 @@ func (b *Backend) ListRemotes(context.Context, *atollv1.ListRemotesRequest) (*at
 		m.Scrub = scrubMessage(st, st.Remotes[name])
 		out.Remotes = append(out.Remotes, m)
 	}
-	for key, c := range st.RemoteCopies {
+	for key, c := range st.RemoteCopies.All() {
 		state := copyState(key.Remote, c, now)
 		state.Error = c.Error
 		out.Media = append(out.Media, state)
@@ -313,24 +313,26 @@ func remoteSummaries(st *catalog.State, now time.Time) (out []*atollv1.RemoteSum
 	order := func(a, b catalog.RemoteCopy) int {
 		return cmp.Or(cmp.Compare(min(b.Interval, 1), min(a.Interval, 1)), a.Last.Time.Compare(b.Last.Time), cmp.Compare(a.Name, b.Name))
 	}
-	byRemote := map[string][]catalog.RemoteCopy{}
-	for key, c := range st.RemoteCopies {
-		if !c.Trashed {
-			byRemote[key.Remote] = append(byRemote[key.Remote], c)
+	sums, oldest := map[string]*atollv1.RemoteSummary{}, map[string]catalog.RemoteCopy{}
+	for _, name := range slices.Sorted(maps.Keys(st.Remotes)) {
+		sums[name] = &atollv1.RemoteSummary{Name: name}
+		out = append(out, sums[name])
+	}
+	for key, c := range st.RemoteCopies.All() {
+		sum := sums[key.Remote]
+		if sum == nil || c.Trashed {
+			continue
+		}
+		if sum.Media == 0 || order(c, oldest[key.Remote]) < 0 {
+			oldest[key.Remote] = c
+		}
+		sum.Media++
+		if c.Overdue(now) {
+			sum.Overdue++
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(st.Remotes)) {
-		copies := byRemote[name]
-		sum := &atollv1.RemoteSummary{Name: name, Media: int32(len(copies))}
-		for _, c := range copies {
-			if c.Overdue(now) {
-				sum.Overdue++
-			}
-		}
-		if len(copies) > 0 {
-			sum.Oldest = copyState(name, slices.MinFunc(copies, order), now)
-		}
-		out = append(out, sum)
+	for name, c := range oldest {
+		sums[name].Oldest = copyState(name, c, now)
 	}
 	return out
 }

@@ -34,7 +34,7 @@ func (b *Backend) knownTasks(ctx context.Context) []taskHandle {
 		all = append(all, t)
 	}
 	if !api.Forwarded(ctx) { // The server that forwards a call has these too.
-		for _, j := range b.cat.State().RemoteJobs {
+		for _, j := range b.cat.State().RemoteJobs.All() {
 			all = append(all, jobHandle{b, *j})
 		}
 		all = append(all, mirrorTasks(b.cat.State().Mirrors)...)
@@ -130,7 +130,7 @@ func minTime(a, b time.Time) time.Time {
 
 // findTask finds a task, or else returns a client of the server that runs it.
 func (b *Backend) findTask(ctx context.Context, id string) (taskHandle, *api.Client, error) {
-	if j, known := b.cat.State().RemoteJobs[id]; known { // There may be too many to search for each poll.
+	if j, known := b.cat.State().RemoteJobs.Lookup(id); known { // There may be too many to search for each poll.
 		return jobHandle{b, *j}, nil, nil
 	}
 	for _, t := range b.knownTasks(ctx) {
