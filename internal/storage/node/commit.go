@@ -213,8 +213,8 @@ func (n *Node) admit(it *item) (verdict, error) {
 		r.seg, r.active, r.err, r.tail, r.base = s, true, nil, t, t.next
 		r.prewritten = m.st.flags&(prewritten|punched) == prewritten
 		r.size = m.st.size
-		if m.st.flags&punched != 0 {
-			s.filled = 0
+		if m.st.flags&punched != 0 || m.runFailed {
+			s.filled, m.runFailed = 0, false
 		}
 		r.vec, r.crcs, r.starts = r.vec[:0], r.crcs[:0], r.starts[:0]
 		h := n.haul()
@@ -261,7 +261,7 @@ func (h *haul) prepare() (bytes, writes, shared int) {
 	n := h.node
 	for _, r := range h.runs {
 		s := r.seg
-		r.shared, r.ahead = false, 0
+		r.shared, r.timed, r.ahead = false, false, 0
 		if len(r.vec) == 0 {
 			continue
 		}
@@ -273,25 +273,12 @@ func (h *haul) prepare() (bytes, writes, shared int) {
 				continue
 			}
 		}
-		if !n.sharedFlush || !s.handle.file.Direct() {
-			continue
-		}
-		if r.shared = r.flushShared(); r.shared {
+		if r.shared = n.sharedFlush && r.flushShared(); r.shared {
 			shared++
-		} else if len(r.crcs) <= aheadBelow {
-			r.ahead = min(aheadBlocks, r.size-r.end())
 		}
 	}
 	return bytes, writes, shared
 }
-
-// A file that grows with every small batch costs a journal entry for each. So
-// small batches have zeros written behind them, which the same flush makes part
-// of the file; the next batches then go into blocks that the file has.
-const (
-	aheadBlocks = 256 // how much is written ahead
-	aheadBelow  = 16  // blocks of the largest batch that has it done
-)
 
 // end returns the block behind the run's last.
 func (r *part) end() atoll.BlockNo { return r.base + atoll.BlockNo(len(r.crcs)) }
@@ -302,23 +289,8 @@ func (h *haul) write() {
 		if len(r.vec) == 0 || r.err != nil {
 			continue
 		}
-		if r.ahead > 0 && !r.writeAhead() {
-			r.ahead = 0
-		}
 		r.err = r.seg.handle.file.WriteVec(r.vec, r.base.Bytes(), !r.loose)
-		if r.err == nil && r.ahead > 0 {
-			r.seg.filled = r.end() + r.ahead
-		}
 	}
-}
-
-// writeAhead writes zeros behind the run's end. Failing does no harm.
-func (r *part) writeAhead() bool {
-	buf := host.Alloc(int(r.ahead.Bytes()))
-	defer buf.Release()
-	clear(buf.Bytes())
-	_, err := r.seg.handle.file.WriteAt(buf.Bytes(), r.end().Bytes())
-	return err == nil
 }
 
 // flushShared reports whether a flush of the disk, by a sync of any file, makes
@@ -351,6 +323,7 @@ func (h *haul) publish(r *part) {
 	}
 	if err != nil { // what is repeated may be of the run before
 		r.base = min(r.base, m.tail.next)
+		m.runFailed = true
 	}
 	clear(r.vec)
 	r.err, r.active = err, false

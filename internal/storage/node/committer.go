@@ -38,6 +38,7 @@ type Committer struct {
 	lone    bool    // it was one append of a sender that had no other
 	ops     []host.WriteOp
 	many    host.Together
+	flushes flushTimes
 	landing sync.WaitGroup // of the round that is flushed in the background
 	crew    []*Node        // of that round
 
@@ -54,6 +55,9 @@ const parallelBytes = 128 << 10
 
 // muchBytes is from where a round is flushed while the next is written.
 const muchBytes = 1 << 20
+
+// maxSyncs is how many goroutines sync the files of a round at once. Each takes a thread.
+const maxSyncs = 64
 
 // join adds a node and starts the goroutine for the first one.
 func (c *Committer) join(n *Node) (wake, turn chan struct{}) {
@@ -162,7 +166,10 @@ func (c *Committer) commit(start time.Time, may bool) {
 	if much {
 		c.launch(start)
 	} else {
-		flush(c.busy)
+		written := time.Now()
+		if flush(c.busy) {
+			c.flushes.add(time.Since(written))
+		}
 		settle(c.busy, start)
 	}
 	clear(c.busy)
@@ -267,9 +274,15 @@ func (c *Committer) write(may bool) (much bool) {
 		bytes, writes, shared = bytes+b, writes+w, shared+s
 	}
 	much = may && bytes > 0 && bytes >= cmp.Or(c.much, muchBytes)
+	slow := !much && c.flushes.slowFor(bytes)
 	for _, h := range c.busy {
 		for _, r := range h.runs {
-			r.loose = much || shared > 1 && r.shared
+			if len(r.vec) > 0 && r.err == nil && h.node.sharedFlush && r.seg.handle.file.Direct() {
+				h.node.planAhead(r, slow)
+			}
+			// Runs in place share a flush, and the others a commit of the journal.
+			together := r.shared && shared > 1 || !r.shared && writes-shared > 1
+			r.loose = much || together || r.timed || r.ahead > 0
 		}
 	}
 	// Whatever takes longer than to start a goroutine is done side by side.
@@ -282,6 +295,7 @@ func (c *Committer) write(may bool) (much bool) {
 	} else {
 		c.writeSmall()
 	}
+	writeAhead(c.busy)
 	return much
 }
 
@@ -321,7 +335,8 @@ func (c *Committer) writeBeside() {
 // flush makes durable what was written without a flush of its own: what one
 // flush serves by one, all else by a sync of its file. That a run is shared is only
 // an expectation until its file has confirmed it here, after the write.
-func flush(list []*haul) {
+// It reports whether there was anything to sync.
+func flush(list []*haul) bool {
 	var last *part
 	alone := false
 	each := func(fn func(*part)) {
@@ -345,7 +360,7 @@ func flush(list []*haul) {
 		flushAlone(each)
 	}
 	if last == nil {
-		return
+		return alone
 	}
 	if err := last.seg.handle.file.Sync(); err != nil {
 		each(func(r *part) {
@@ -354,17 +369,28 @@ func flush(list []*haul) {
 			}
 		})
 	}
+	return true
 }
 
 // flushAlone syncs the files of those runs that no other's flush serves, side by
 // side: one commit of the file system's journal may serve them all.
 func flushAlone(each func(fn func(*part))) {
 	var wg sync.WaitGroup
+	var own *part // This goroutine syncs it.
+	started := 0
 	each(func(r *part) {
-		if !r.shared {
+		switch {
+		case r.shared:
+		case own == nil:
+			own = r
+		default:
 			wg.Go(func() { r.err = r.seg.handle.file.Sync() })
+			if started++; started%maxSyncs == 0 {
+				wg.Wait()
+			}
 		}
 	})
+	own.err = own.seg.handle.file.Sync()
 	wg.Wait()
 }
 

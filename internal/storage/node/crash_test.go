@@ -6,7 +6,9 @@ import (
 	"maps"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/host"
@@ -54,6 +56,7 @@ type history struct {
 
 	committer *Committer // set where the disk's flush is shared
 	together  int        // rounds with several segments
+	slow      bool       // The rounds have medium runs, and the committer takes flushes for slow.
 }
 
 // open opens the node, with the disk's own kind of flush.
@@ -73,11 +76,18 @@ func (h *history) appendTogether() {
 	for i := range h.nextOrd {
 		id := testSeg(i + 1)
 		if k, w := h.known[id], h.w[id]; k.created && !k.dying && k.sealed == 0 && k.sealing == 0 && w.at <= 200 {
-			list, ids = append(list, w.batch(h.rng.IntN(3))), append(ids, id)
+			blocks := h.rng.IntN(3)
+			if h.slow {
+				blocks += smallRun
+			}
+			list, ids = append(list, w.batch(blocks)), append(ids, id)
 			h.set(id, func(k *known) { k.sent = w.at })
 		}
 	}
 	h.committer.mu.turn <- struct{}{}
+	for i := 0; h.slow && i < len(h.committer.flushes.last); i++ {
+		h.committer.flushes.add(time.Second)
+	}
 	done := make(chan *wire.Append, len(list))
 	for _, a := range list {
 		a.Done = done
@@ -126,7 +136,7 @@ func (h *history) step() {
 	}
 	k, w := h.known[id], h.w[id]
 	switch {
-	case op < 50 && h.committer != nil:
+	case op < 50 && h.committer != nil, op < 80 && h.slow:
 		h.appendTogether()
 	case op < 80:
 		if k.sealed > 0 || w.at > 200 {
@@ -165,7 +175,8 @@ func (h *history) step() {
 // TestCrash cuts the power at every sync of a random workload and opens what is
 // left: what was acknowledged is there, what was never sent is not, fences and
 // deletions stand. Half of the disks flush as a whole, so that the nodes' shared
-// flush has to be in time, half of these in the background.
+// flush has to be in time, half of these in the background. Some further
+// disks have slow flushes, and zeros ahead of medium runs.
 func TestCrash(t *testing.T) {
 	tiertest.Standard(t)
 	seeds, steps := 20, 60
@@ -175,16 +186,21 @@ func TestCrash(t *testing.T) {
 	total := 0
 	for seed := range uint64(seeds) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			total += crashRun(t, seed, steps)
+			total += crashRun(t, seed, steps, false)
+		})
+	}
+	for seed := range uint64(1 + seeds/20) {
+		t.Run(fmt.Sprintf("slow,seed=%d", seed), func(t *testing.T) {
+			total += crashRun(t, 4*seed+1, 30, true)
 		})
 	}
 	t.Logf("%d crash points", total)
 }
 
-func crashRun(t *testing.T, seed uint64, steps int) int {
+func crashRun(t *testing.T, seed uint64, steps int, slow bool) int {
 	d := memDisk(t, seed)
 	h := &history{
-		t: t, rng: rand.New(rand.NewPCG(seed, 1)),
+		t: t, rng: rand.New(rand.NewPCG(seed, 1)), slow: slow,
 		w: make(map[atoll.SegmentID]*writer), known: make(map[atoll.SegmentID]known),
 	}
 	if seed%2 == 1 {
@@ -193,6 +209,13 @@ func crashRun(t *testing.T, seed uint64, steps int) int {
 			h.committer.much = 1
 		}
 		d.ShareFlush()
+	}
+	var zeros atomic.Int64
+	d.Before = func(op host.Op, _ string, _, n int64) error {
+		if op == host.OpWrite && n > mediumRun*atoll.BlockSize {
+			zeros.Add(1)
+		}
+		return nil
 	}
 	cut := rand.New(rand.NewPCG(seed, 2))
 	var mu sync.Mutex
@@ -214,6 +237,9 @@ func crashRun(t *testing.T, seed uint64, steps int) int {
 	d.OnSync(nil)
 	if h.committer != nil && steps >= 60 && h.together == 0 {
 		t.Error("no round had several segments")
+	}
+	if slow && zeros.Load() == 0 {
+		t.Error("no run had zeros ahead")
 	}
 	if h.n != nil {
 		h.n.Abort()

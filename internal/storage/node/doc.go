@@ -19,6 +19,7 @@
 // for each segment, makes all durable, and then answers all in one pass. A large
 // round is made durable while the next is written, and answered before it. A sender
 // with nothing else to do may take the loop's turn and do so itself (Direct).
+// Zeros ahead of a growing file let its next runs share one flush (ahead.go).
 //
 // Crash rules, cited by number in the code:
 //

@@ -34,6 +34,7 @@ type seg struct {
 		unreadable bool  // the last attempt at that failed
 		err        error // sticky: no more writes in this process (S6)
 		gone       bool  // deleted or unloaded
+		runFailed  bool  // The zeros below filled may not be durable.
 
 		verified *verifyProgress
 
@@ -44,6 +45,7 @@ type seg struct {
 
 	// Of the committer.
 	filled atoll.BlockNo // blocks below it were written since the segment was opened
+	steady int           // This many small or medium runs came in a row, up to steadyRuns.
 	handle *handle       // of its file, kept while it is appended to
 	now    int           // which of mu.runs is this round's
 }
@@ -57,6 +59,7 @@ type part struct {
 	prewritten bool
 	shared     bool          // a flush of another file serves it too
 	loose      bool          // written without a flush of its own
+	timed      bool          // It gets a sync even if it is alone, so that flushTimes learns from it.
 	ahead      atoll.BlockNo // blocks of zeros to be written behind it
 	size       atoll.BlockNo // of the segment
 	vec        [][]byte

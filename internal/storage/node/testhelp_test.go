@@ -69,8 +69,8 @@ func newWriter(seg atoll.SegmentID, epoch atoll.Epoch) *writer {
 func block(seg atoll.SegmentID, i int) []byte {
 	p := make([]byte, atoll.BlockSize)
 	s := fmt.Sprintf("segment %v block %d. ", seg, i)
-	for j := range p {
-		p[j] = s[j%len(s)]
+	for n := copy(p, s); n < len(p); n *= 2 {
+		copy(p[n:], p[:n])
 	}
 	return p
 }
