@@ -10,7 +10,6 @@ import (
 // Limits of the writer core.
 const (
 	maxEntries  = 4096            // entries that the core holds at once
-	maxInflight = 4               // batches on their way at once
 	maxSegments = 6               // segments of one writer not yet done with
 	maxSetbacks = 5               // times that the limits for copies are doubled
 	shortRoll   = 5 * time.Second // least life of a segment with too few copies
@@ -28,9 +27,11 @@ type coreConfig struct {
 	segment  atoll.BlockNo // size that the policy asks for; segments may be smaller
 	copies   int           // that the policy asks for
 	pipe     int           // payload blocks worth a batch of their own while others are on their way
+	bulk     int           // This many are worth one beside fewBatches or more.
 	bugs     Bugs
 
-	minCopies int // minCopies is the minimum of replicas if one is set, and else 0.
+	abandoned bool // Some node has yet to answer a batch that was given up.
+	minCopies int  // minCopies is the minimum of replicas if one is set, and else 0.
 	nodes     nodeView
 }
 
@@ -67,6 +68,7 @@ type writerCore struct {
 	batches  [maxInflight]coreBatch // ring, oldest first
 	firstNo  uint64                 // number of the oldest batch on its way
 	inflight int
+	depth    depth
 	failed   []failure // latest failures of nodes
 	failures int       // ever
 	tries    int       // to get a segment, without success
@@ -136,6 +138,8 @@ type coreBatch struct {
 	end     atoll.BlockNo
 	sent    time.Duration // awake
 	durable uint8         // copies that have it
+	alone   bool          // Nothing else was in flight when it was sent.
+	load    atoll.BlockNo // This many blocks were in flight with it.
 }
 
 type failure struct {
@@ -336,6 +340,7 @@ func (c *writerCore) commit() {
 			return // a tick looks again
 		}
 		c.inTime(c.awake-b.sent, b.end-c.cur.acked)
+		c.depth.acknowledged(b, c.now, c.awake-b.sent)
 		c.cur.acked = b.end
 		c.progressed(c.now)
 		clear(c.awaited)
@@ -400,14 +405,9 @@ func (c *writerCore) failFirst(n int, err error) {
 
 func (c *writerCore) failAll(err error) { c.failFirst(int(c.tail-c.head), err) }
 
-// sendBatches sends what waits, as long as it is worth a batch. With nothing on
-// its way anything is; beside other batches only a larger lot, because small
-// ones cost as much as large ones and soon the answers bring more.
+// sendBatches sends what waits, as long as it is worth a batch.
 func (c *writerCore) sendBatches() {
-	for c.sent < c.tail && c.inflight < maxInflight && c.rolling != c.cur {
-		if c.inflight > 0 && c.waitBlocks+c.waitRecs < c.cfg.pipe {
-			return
-		}
+	for c.sent < c.tail && c.rolling != c.cur && c.worthBatch() {
 		if !c.sendBatch() {
 			return
 		}
@@ -442,7 +442,7 @@ func (c *writerCore) sendBatch() bool {
 	at := s.end
 	s.end += 1 + atoll.BlockNo(blocks)
 	s.batches++
-	c.batches[no%maxInflight] = coreBatch{first: c.sent, n: n, end: s.end, sent: c.awake}
+	c.batches[no%maxInflight] = coreBatch{first: c.sent, n: n, end: s.end, sent: c.awake, alone: c.inflight == 0, load: s.end - s.acked}
 	c.inflight++
 	c.emit(effect{kind: fxSend, seg: s.no, batch: no, first: c.sent, n: n, at: at, acked: s.acked})
 	c.sent += uint64(n)

@@ -202,7 +202,7 @@ func (o *loopOwner) serve() {
 	o.ready = true
 	o.core = newWriterCore(coreConfig{
 		timeout: 10 * time.Second, nodes: spareNodes{}, stall: DefaultReplicaTimeout, hard: 250 * time.Millisecond, silent: time.Second,
-		idle: time.Second, retry: 10 * time.Millisecond, retryMax: time.Second, copies: loopCopies, pipe: 4, bugs: o.l.bugs.Bugs,
+		idle: time.Second, retry: 10 * time.Millisecond, retryMax: time.Second, copies: loopCopies, pipe: 4, bulk: 1, bugs: o.l.bugs.Bugs,
 	})
 	o.feed()
 }

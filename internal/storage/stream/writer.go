@@ -214,7 +214,7 @@ func OpenWriter(o WriterOptions) (*Writer, error) {
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.core = newWriterCore(coreConfig{
 		nodes: writerView{w}, idle: max(o.Idle, 0), hard: 250 * time.Millisecond, silent: time.Second,
-		segment: atoll.BlockNo(o.Policy.Segment), retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 32,
+		segment: atoll.BlockNo(o.Policy.Segment), retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 32, bulk: bulkBlocks,
 	})
 	w.core.share = newFairShare(w)
 	w.wg.Go(w.runCatalog)
@@ -410,6 +410,7 @@ func (w *Writer) configure() {
 		cfg.copies = w.opts.Replicas()
 	}
 	cfg.minCopies = w.minReplicas(cfg.copies)
+	cfg.abandoned = slices.ContainsFunc(w.flights, func(f *flight) bool { return f.pending > 0 && f.batch < w.core.firstNo })
 	w.checkHosts()
 	cfg.stall = w.opts.Nodes.replicaTimeout()
 	cfg.timeout = w.opts.Nodes.allowForStall(w.opts.Timeout)
