@@ -143,7 +143,7 @@ func (fs *FS) writeFile(ino *inode) error {
 			return err
 		}
 		ctx, cancel := fs.wait()
-		err = fs.writeRuns(ctx, nil, r.data, runs)
+		err = fs.writeRuns(ctx, nil, r.data, runs, ino.hot)
 		cancel()
 		if err != nil {
 			return err

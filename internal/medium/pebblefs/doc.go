@@ -32,7 +32,9 @@
 //	    A write that finds no space tries again as volume.Freeing (reserve.go).
 //	    The index claims the space that its flushes and due compactions need, and
 //	    compacts deleted records away unasked (upkeep.go, reclaim.go).
+//	P7  No write to a write-ahead log is durable before the pages that Piggyback took
+//	    before it began: it shares their entry of the volume's log, or follows them.
 //
-// Locks: FS.deferral, FS.log (a channel), FS.mu; FS.mu is for memory work only. Each
-// file has one writer at a time.
+// Locks: FS.deferral, FS.log or piggyback.turn (channels), FS.mu or piggyback.mu; the last
+// two are for memory work only. Each file has one writer at a time.
 package pebblefs

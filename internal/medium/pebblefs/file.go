@@ -408,12 +408,13 @@ func (f *file) send(ctx context.Context, p *piece, wait bool) error {
 	if fs.inMemory() {
 		return f.finish(p, errInMemory)
 	}
-	runs, err := fs.place(ino, p.first, p.blocks(), ino.hot)
+	hot := ino.hot
+	runs, err := fs.place(ino, p.first, p.blocks(), hot)
 	if err != nil {
 		return f.finish(p, err)
 	}
 	if wait {
-		return f.finish(p, fs.writeRuns(ctx, p.buf, p.buf.Bytes(), runs))
+		return f.finish(p, fs.writeRuns(ctx, p.buf, p.buf.Bytes(), runs, hot))
 	}
 	if err := acquire(ctx, fs.slots); err != nil {
 		return f.finish(p, err)
@@ -424,7 +425,7 @@ func (f *file) send(ctx context.Context, p *piece, wait bool) error {
 	fs.wg.Go(func() {
 		ctx, cancel := fs.wait()
 		defer cancel()
-		err := fs.writeRuns(ctx, p.buf, p.buf.Bytes(), runs)
+		err := fs.writeRuns(ctx, p.buf, p.buf.Bytes(), runs, hot)
 		<-fs.slots
 		_ = f.finish(p, err) // the file's next write or sync returns it
 	})
@@ -454,14 +455,18 @@ func (f *file) finish(p *piece, err error) error {
 	return ino.failed
 }
 
-// writeRuns makes data, which lie in buf unless that is nil, durable in the runs.
-func (fs *FS) writeRuns(ctx context.Context, buf *host.Buffer, data []byte, runs []extent) error {
+// writeRuns makes data, which lie in buf unless that is nil, durable in the runs. hot marks those of a write-ahead log.
+func (fs *FS) writeRuns(ctx context.Context, buf *host.Buffer, data []byte, runs []extent, hot bool) error {
+	write := fs.write
+	if hot {
+		write = fs.writeLog
+	}
 	for _, e := range runs {
 		n := int(e.blocks) * atoll.BlockSize
 		if err := fs.Err(); err != nil {
 			return err
 		}
-		if err := fs.write(ctx, buf, data[:n], int64(e.page)*atoll.BlockSize); err != nil {
+		if err := write(ctx, buf, data[:n], int64(e.page)*atoll.BlockSize); err != nil {
 			return fmt.Errorf("write file: %w", err)
 		}
 		data = data[n:]

@@ -67,6 +67,7 @@ func (s faultyStore) Submit(ctx context.Context, lane catalog.Lane, e volume.Ent
 	if s.v.Writes.fails() {
 		return errFull
 	}
+	s.count(lane)
 	return s.Store.Submit(ctx, lane, e)
 }
 
@@ -75,8 +76,24 @@ func (s faultyStore) Append(ctx context.Context, lane catalog.Lane, e volume.Ent
 	if s.v.Writes.fails() {
 		return errFull
 	}
+	s.count(lane)
+	if intercept := s.v.interceptor.Load(); intercept != nil && *intercept != nil && lane == catalog.Hot {
+		return (*intercept)(func() error { return s.Store.Append(ctx, lane, e) })
+	}
 	return s.Store.Append(ctx, lane, e)
 }
+
+func (s faultyStore) count(lane catalog.Lane) {
+	if lane == catalog.Hot {
+		s.v.Entries.Add(1)
+	}
+}
+
+// Interceptor runs in place of an append to the hot lane, which it makes by calling write.
+type Interceptor func(write func() error) error
+
+// Intercept sets the interceptor of later appends. Nil removes it.
+func (v *Volume) Intercept(i Interceptor) { v.interceptor.Store(&i) }
 
 // AppendMark implements volume.Store.
 func (s faultyStore) AppendMark(ctx context.Context, e volume.Entry) (medium.Mark, error) {

@@ -26,6 +26,10 @@ type Volume struct {
 	Writes, Reads Fault
 	// LeaseInDoubt makes it seem that the catalog does not answer.
 	LeaseInDoubt atomic.Bool
+	// Entries counts the entries of the hot lane. Each batch of its log has at least one.
+	Entries atomic.Int64
+
+	interceptor atomic.Pointer[Interceptor]
 
 	cache int64 // bytes
 	t     testing.TB
