@@ -104,9 +104,12 @@ func (f *FS) readAt(ctx context.Context, in *inode, p []byte, off int64, quiet b
 			in.mu.Unlock()
 			return 0, err
 		}
+		mem, pages := in.inFlight(at, pages)
 		k := int(min(int64(len(q)), pages*pageSize-off%pageSize))
 		if at < 0 {
 			clear(q[:k])
+		} else if mem != nil {
+			copy(q[:k], mem[off%pageSize:])
 		} else {
 			parts = append(parts, part{q[:k], at*pageSize + off%pageSize})
 		}
@@ -191,7 +194,9 @@ func (f *FS) loadPage(ctx context.Context, in *inode, page int64, b []byte) erro
 		clear(b)
 		return nil
 	}
-	if err := f.vol.Read(ctx, b, at*pageSize); err != nil {
+	if mem, _ := in.inFlight(at, 1); mem != nil {
+		copy(b, mem)
+	} else if err := f.vol.Read(ctx, b, at*pageSize); err != nil {
 		return readError(err)
 	}
 	if left < pageSize {

@@ -15,8 +15,9 @@
 // writes it in large pieces, and enters the extents into the index. Pages that have
 // a place are written there again: the volume keeps versions apart. Fsync does the
 // same for one file at once, and then syncs the index, together with all who wait
-// for that; else it is synced once a second. Files of up to 2 KiB lie in the index, and
-// of up to 4 KiB when they were synced.
+// for that; else it is synced once a second. If the pages are few, they share that
+// write of the index (fsync.go). Files of up to 2 KiB lie in the index, and of up to
+// 4 KiB when they were synced.
 //
 // # Life of a change of names
 //
@@ -27,7 +28,7 @@
 //
 //	F1  The index after a crash is a prefix of the batches, and each is a
 //	    consistent tree; what was synced is in it.
-//	F2  An extent enters the index when its pages are durable in the volume, and
+//	F2  An extent is durable in the index no earlier than its pages in the volume, and
 //	    covers only pages that were written; the size grows with them. So bytes
 //	    of someone else never show.
 //	F3  Freed pages are given out again when the batch that freed them is durable,
@@ -63,6 +64,8 @@
 //	F15 A rename over an existing name enters the index after the data of the file that it moves.
 //	F16 A version has all data that was written before it, synced or not.
 //	F17 While a directory is not locked, its cached range of keys is the same as in the index.
+//	F18 While an extent has pages that the volume may lack, they are read from inode.piggybacked, the
+//	    inode's token is held, and they are not discarded.
 //
 // # Locks
 //

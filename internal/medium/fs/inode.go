@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/budget"
+	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
 // Type bits of a mode.
@@ -67,6 +68,8 @@ type inode struct {
 	browsed int    // reads of the directory for which Browsed holds
 
 	unfinished *unfinished // an append, or nil
+
+	piggybacked []volume.Run // The extents have these pages, but the volume may not yet (F18).
 
 	writer uint64 // the client whose writes may not be durable; 0 or severalWriters
 	writes uint64 // counts them

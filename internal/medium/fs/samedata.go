@@ -94,7 +94,12 @@ func (f *FS) placeOf(in *inode, page, limit int64) (at, pages int64, err error) 
 	if in.inline != nil && page == 0 {
 		return inMemory, 1, nil
 	}
-	return f.where(in, page, limit)
+	at, pages, err = f.where(in, page, limit)
+	mem, pages := in.inFlight(at, pages)
+	if mem != nil {
+		at = inMemory
+	}
+	return at, pages, err
 }
 
 // sameBytes reads some pages of both files and compares them.

@@ -272,6 +272,16 @@ func (p *piece) bytes() []byte {
 	return p.buf.Bytes()[first*pageSize : (first+p.n)*pageSize]
 }
 
+// runsOf returns pieces that have a place as the volume takes them.
+func runsOf(pieces []piece) []volume.Run {
+	runs := make([]volume.Run, len(pieces))
+	for i := range runs {
+		p := &pieces[i]
+		runs[i] = volume.Run{Buf: p.buf, Data: p.bytes(), Off: p.at * pageSize}
+	}
+	return runs
+}
+
 // flight is what writeOut knows of an inode.
 type flight struct {
 	size  int64 // when its data were taken
@@ -282,8 +292,15 @@ type flight struct {
 // writeOut writes what inodes have in memory to the volume, and then the index.
 // The caller holds the token of each.
 func (f *FS) writeOut(ctx context.Context, ins []*inode) error {
+	_, err := f.writeOrSync(ctx, ins, false)
+	return err
+}
+
+// writeOrSync is writeOut. With maySync, which is for one inode, it syncs the index too if that
+// takes no further write, and reports whether it did.
+func (f *FS) writeOrSync(ctx context.Context, ins []*inode, maySync bool) (synced bool, err error) {
 	if !f.index.Prepared() && f.index.prepare() != nil {
-		return f.index.confirm(nil) // only access times can be in memory, and reading needs no space
+		return false, f.index.confirm(nil) // only access times can be in memory, and reading needs no space
 	}
 	epoch := f.epochs.enter()
 	var few [8]piece
@@ -302,9 +319,16 @@ func (f *FS) writeOut(ctx context.Context, ins []*inode) error {
 		}
 		in.mu.Unlock()
 	}
-	pieces, err := f.place(pieces, fresh)
+	pieces, err = f.place(pieces, fresh)
 	if err == nil && fresh > 0 {
 		err = f.room.syncHolds()
+	}
+	defer f.releasePieces(pieces)
+	if err == nil && maySync && flights[0].err == nil {
+		if runs := f.piggyback(pieces); runs != nil {
+			defer f.epochs.exit(epoch)
+			return true, f.landAndSync(ins[0], flights[0], pieces, runs)
+		}
 	}
 	if err == nil {
 		err = storageError(f.send(volume.Admitted(ctx), pieces))
@@ -324,6 +348,11 @@ func (f *FS) writeOut(ctx context.Context, ins []*inode) error {
 		}
 		err = errors.Join(err, flights[i].err, f.land(in, flights[i], pieces[from:j], sent && flights[i].err == nil))
 	}
+	return false, err
+}
+
+// releasePieces gives back the memory of pieces that have landed.
+func (f *FS) releasePieces(pieces []piece) {
 	for _, p := range pieces {
 		p.buf.Release()
 	}
@@ -331,7 +360,6 @@ func (f *FS) writeOut(ctx context.Context, ins []*inode) error {
 		f.dirty.eased()
 		f.updateClaim()
 	}
-	return err
 }
 
 // takeOff marks the segs of a locked inode as being written and adds their pieces
@@ -361,7 +389,7 @@ func (f *FS) takeOff(in *inode, pieces []piece) ([]piece, error) {
 }
 
 // small reports whether a file is to be kept in its inode. One that somebody waits for may
-// fill a page: there it is durable after one flush of the disks, not two in a row (F2).
+// fill a page: there it is always durable after one write to the volume.
 func (f *FS) small(in *inode) bool {
 	return (in.size <= f.opts.InlineBytes || in.synced && in.size <= pageSize) && in.rec.pages == 0 && in.isReg()
 }
@@ -426,11 +454,7 @@ func (f *FS) send(ctx context.Context, pieces []piece) error {
 			size += pieces[n].n
 			n++
 		}
-		runs := make([]volume.Run, n)
-		for i := range runs {
-			p := &pieces[i]
-			runs[i] = volume.Run{Buf: p.buf, Data: p.bytes(), Off: p.at * pageSize}
-		}
+		runs := runsOf(pieces[:n])
 		g.Go(func() error { return f.vol.WriteRuns(ctx, runs) })
 		pieces = pieces[n:]
 	}
@@ -538,18 +562,4 @@ func (f *FS) keepInline(in *inode) {
 	f.dirty.bytes.Add(-int64(s.buf.Cap()))
 	s.buf.Release()
 	in.segs = in.segs[:0]
-}
-
-// fsync makes an inode durable, and all that was done to names before.
-func (f *FS) fsync(ctx context.Context, in *inode) error {
-	in.mu.Lock()
-	clean := len(in.segs) == 0 && in.size == in.rec.size && !in.attrs && len(in.flushing) == 0
-	in.synced = true
-	in.mu.Unlock()
-	if !clean {
-		if err := f.writeInode(ctx, in); err != nil {
-			return err
-		}
-	}
-	return f.index.sync()
 }
