@@ -283,8 +283,8 @@ func (c *Client) endRound(quiet bool) {
 	mu.Lock()
 	s.round++
 	mu.Unlock()
-	if quiet && s.company.CompareAndSwap(amongOthers, alone) && s.disturbed.Load() { // Another client became active and may have missed the new state.
-		s.company.CompareAndSwap(alone, joined)
+	if quiet {
+		c.leaveAfterQuiet()
 	}
 }
 

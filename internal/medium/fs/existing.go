@@ -14,15 +14,24 @@ func (c *Client) writeBeforeReplacing(parent uint64, name string, newParent uint
 	}
 	source, err := reader.Lookup(parent, name)
 	if err == nil {
-		err = c.Barrier(c.f.ctx, source.Ino)
+		err = c.writeMoved(source.Ino)
 	}
 	if err == nil && exchange {
-		err = c.Barrier(c.f.ctx, target.Ino)
+		err = c.writeMoved(target.Ino)
 	}
 	if err == ErrNotExist || err == ErrStale { // The rename reports what is missing.
 		return nil
 	}
 	return err
+}
+
+// writeMoved orders the data of a file before its rename. Those of other clients become durable, because a journal
+// would repeat the rename without them.
+func (c *Client) writeMoved(ino uint64) error {
+	if err := c.dependOn(ino); err != nil {
+		return err
+	}
+	return c.Barrier(c.f.ctx, ino)
 }
 
 // OpenExisting completes an open(2) with O_CREAT whose file another client has made first. The kernel takes the

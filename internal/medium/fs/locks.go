@@ -90,6 +90,8 @@ func (c *Client) attemptLock(ino uint64, l Lock) (changed <-chan struct{}, err e
 	if changed, err = c.tryLock(ino, l); err != nil || l.Kind == Unlock {
 		return changed, err
 	}
+	c.changing.Add(1) // See join.
+	defer c.changing.Add(-1)
 	return nil, c.disturbOthers(false) // only now, so that who waits for a lock costs its holder nothing
 }
 

@@ -47,12 +47,27 @@ func (c *Client) CommitNames() error {
 	return err
 }
 
+// leaveAfterQuiet makes a session alone at a checkpoint, unless another client has become active since that began.
+func (c *Client) leaveAfterQuiet() {
+	s := c.session
+	if !s.leaving.TryLock() {
+		return
+	}
+	defer s.leaving.Unlock()
+	// Another client sets disturbed before it reads the state, so one of the two sees the other.
+	if s.company.CompareAndSwap(amongOthers, leaving) && !s.disturbed.Load() {
+		s.company.CompareAndSwap(leaving, alone)
+	}
+	s.company.CompareAndSwap(leaving, amongOthers)
+}
+
 // othersChanging reports whether a change by another client is under way.
 func (c *Client) othersChanging() bool {
 	return slices.ContainsFunc(c.f.clients.all(), func(o *Client) bool { return o.id != c.id && o.changing.Load() > 0 })
 }
 
-// join notifies a session that another client is about to change or lock something.
+// join notifies a session that another client is about to change or lock something. That client counts as changing
+// meanwhile, so the session cannot become alone and be joined anew before this call has set the state.
 func (c *Client) join() error {
 	company := &c.session.company
 	c.session.loneChanges.Store(0)

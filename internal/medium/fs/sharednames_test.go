@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 )
 
 // namesSynced makes n files, and returns how many of them were durable when they were answered.
@@ -61,5 +62,50 @@ func TestJoinInterruptsLeaving(t *testing.T) {
 	c.session.company.Store(leaving)
 	if no(t, c.join()); c.session.company.Load() != amongOthers {
 		t.Errorf("the state is %d", c.session.company.Load())
+	}
+}
+
+// A client that begins during a quiet checkpoint does not leave the session syncing its names for ever.
+func TestJoinDuringCheckpoint(t *testing.T) {
+	r := newReopened(t)
+	c, _, _ := sharer(t, r)
+	made(t, r.Attach(ClientOptions{}), Root, "other", modeReg, 0)
+	c.endRound(true)
+	if synced := namesSynced(t, r, c, "after", 20); synced < 1 || synced > aloneAfter {
+		t.Errorf("%d of 20 names were synced", synced)
+	}
+}
+
+// A session stays among others while a client that takes a lock is joining it.
+func TestLockCountsAsChange(t *testing.T) {
+	withRig(t, 0, func(t *testing.T, r *rig) {
+		c, ino := r.f.Attach(journalOptions()), made(t, r.u, Root, "a", modeReg, 0)
+		c.session.company.Store(alone)
+		released, result := make(chan struct{}), make(chan error)
+		r.v.Intercept(func(write func() error) error {
+			<-released
+			return write()
+		})
+		go func() { result <- r.u.Lock(t.Context(), ino, wholeFile, nil) }()
+		synctest.Wait()
+		during := c.othersChanging()
+		close(released)
+		if no(t, <-result); !during || c.othersChanging() {
+			t.Errorf("the lock counts during its sync: %t, and afterwards: %t", during, c.othersChanging())
+		}
+	})
+}
+
+// A journal must not repeat a rename over an existing name whose data another client had written and a crash has lost (F15).
+func TestReplacingWithOthersFile(t *testing.T) {
+	r := newReopened(t)
+	c, _, _ := sharer(t, r)
+	ino := made(t, r.Attach(ClientOptions{}), Root, "next", modeReg, 9000)
+	if namesSynced(t, r, c, "name", aloneAfter); c.session.company.Load() != alone {
+		t.Fatal("the session is not alone")
+	}
+	no(t, errors.Join(c.Rename(Root, "next", Root, "a", 0), c.CommitNames()))
+	if r.crash(Options{Medium: 7, Epoch: 2}); r.size(t, ino) != 9000 {
+		t.Error("the data of the renamed file are lost")
 	}
 }
