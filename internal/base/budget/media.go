@@ -5,7 +5,7 @@ const mediumBytes = 1 << 20
 
 // mountBytes allows for what a busy mount has however small its parts of the shares are: its holder, the buffers of its
 // readers, and the floors of its journal, windows and memtables.
-const mountBytes = 8 << 20
+const mountBytes = 12 << 20
 
 // MaxMounts returns how many mounts may be served at once.
 func (p *Pool) MaxMounts() int { return int(usable(max(p.memory, MinMemory)) / mountBytes) }

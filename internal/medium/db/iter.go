@@ -39,8 +39,8 @@ type pair struct {
 func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 	it := &iter{tx: tx, back: back}
 	if len(tx.dirty) > 0 {
-		if !tx.wrote && tx.txn == nil && !(tx.impatient && tx.MayStall()) {
-			tx.apply(false) // only whole units
+		if !tx.wrote && tx.txn == nil && tx.appliesBeforeWalk() {
+			tx.Compute(offloadSteps, func() { tx.apply(false) }) // only whole units
 		} else {
 			it.over = tx.pairs(lo, hi, back)
 		}
@@ -67,6 +67,12 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 	tx.gaps.note(p, lo, hi, back)
 	it.skipRemoved()
 	return it
+}
+
+// appliesBeforeWalk reports whether a walk gives the index the earlier changes, instead of merging them from memory. Any
+// batch may fill a memtable, and then waits for the disk. So a caller that cannot wait merges all but many.
+func (tx *Tx) appliesBeforeWalk() bool {
+	return !tx.impatient && tx.scheduler == nil || len(tx.dirty) > 2*maxUndoRecords && (tx.scheduler != nil || !tx.MayStall())
 }
 
 // newIter returns an iterator over [lo, hi). That of the last walk saves half of a short one's time.

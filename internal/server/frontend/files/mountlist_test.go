@@ -61,11 +61,11 @@ func TestRemountDuringStopKeepsTheList(t *testing.T) {
 func TestMountsAreLimitedByMemory(t *testing.T) {
 	f := New(Config{})
 	f.env = &frontend.Env{Memory: budget.New(budget.MinMemory)}
-	for i := range 22 {
+	for i := range 14 {
 		f.by["/mnt/"+strconv.Itoa(i)] = newFileMount(mountRecord{})
 	}
 	_, err := f.MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: "/mnt/more"})
-	if !errors.Is(err, atoll.ErrUnavailable) || !strings.Contains(err.Error(), "allows 22 mounts") || len(f.by) != 22 {
+	if !errors.Is(err, atoll.ErrUnavailable) || !strings.Contains(err.Error(), "allows 14 mounts") || len(f.by) != 14 {
 		t.Errorf("with %d mounts: %v", len(f.by), err)
 	}
 }
