@@ -41,8 +41,7 @@ func (g *Manager) Run(ctx context.Context) {
 					wg.Go(func() { g.repeat(ctx, m, g.maintenanceKey, g.maintain) })
 				}
 			}
-			if !st.SameExceptCopies(checked) {
-				g.forgetCopies(ctx, st)
+			if (!st.SameExceptCopies(checked) || st.RemoteCopies.Len() != checked.RemoteCopies.Len()) && g.forgetCopies(ctx, st) {
 				checked = st
 			}
 		}
@@ -210,9 +209,9 @@ func (g *Manager) report(ctx context.Context, m catalog.Mirror) error {
 }
 
 // forgetCopies removes the reports about media that are in no mirror with that remote any more.
-func (g *Manager) forgetCopies(ctx context.Context, st *catalog.State) {
+func (g *Manager) forgetCopies(ctx context.Context, st *catalog.State) (done bool) {
 	if !slices.ContainsFunc(slices.Collect(maps.Values(st.Remotes)), func(r catalog.Remote) bool { return r.Kind == catalog.RemoteCluster }) {
-		return
+		return true
 	}
 	var remotes map[atoll.MediumID]string
 	for k := range st.RemoteCopies.All() {
@@ -229,7 +228,8 @@ func (g *Manager) forgetCopies(ctx context.Context, st *catalog.State) {
 			}
 		}
 		if remotes[k.Medium] != k.Remote && g.cat.RemoveRemoteCopy(ctx, k) != nil {
-			return // A later change of the catalog tries again.
+			return false // A later change of the catalog tries again.
 		}
 	}
+	return true
 }

@@ -88,10 +88,6 @@ func (c *conn) limitRetry(a [][]byte, try func(*db.Tx) bool) func(*db.Tx) bool {
 		return try
 	}
 	return func(tx *db.Tx) (answered bool) {
-		if need != reads && tx.WholeMayStall() {
-			c.startOver()
-			return false
-		}
 		c.mem.tx, c.mem.streams = tx, false
 		tx.LowerLimit(attemptBytes)
 		defer func() { c.mem.tx = nil; tx.LowerLimit(0) }()

@@ -275,7 +275,7 @@ func (l *loop) evictStalled(share *budget.Share) {
 	overrun := share.Overrun()
 	for _, c := range l.conns {
 		m := &c.mem
-		if m.share != share || m.stop != nil || m.claim.Held() == 0 || c.away || c.in || l.now.Sub(m.looked) < time.Second/2 {
+		if m.share != share || m.stop != nil || m.claim.Held() == 0 || c.away || c.in || c.deferred || l.now.Sub(m.looked) < time.Second/2 {
 			continue
 		}
 		m.idle, m.looked = m.idle+1, l.now

@@ -55,7 +55,7 @@ func TestStalledIndexGetsNoBatchFromTheLoop(t *testing.T) {
 		}
 	}
 
-	waiter := c.another() // Its attempt cannot pause, so it starts over after the round.
+	waiter := c.another() // Its attempt cannot pause, and is served all the same.
 	waiter.send("BLMPOP", "0", "1", "jobs", "LEFT")
 	c.awaitBlocked("1")
 	c.pipeline("RPUSH jobs"+repeated(500, " #"), "LLEN jobs")

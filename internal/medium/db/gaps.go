@@ -94,6 +94,7 @@ func (it *iter) skippingGaps(hi []byte) (next func() bool) {
 	if it.back || tx.gaps.of == nil {
 		return it.next
 	}
+	it.direct = true
 	var from []byte
 	behind := false // The index's iterator is not at the last row.
 	return func() bool {

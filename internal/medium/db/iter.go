@@ -22,7 +22,8 @@ type iter struct {
 	key  []byte
 	val  []byte
 
-	ahead walkAhead
+	ahead  walkAhead
+	direct bool // The caller moves p itself, so nothing may be read ahead.
 
 	batches uint64 // of tx, when p was opened
 	id      uint64 // of the collection, if it walks over one
@@ -39,8 +40,8 @@ type pair struct {
 func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 	it := &iter{tx: tx, back: back}
 	if len(tx.dirty) > 0 {
-		if !tx.wrote && tx.txn == nil && tx.appliesBeforeWalk() {
-			tx.Compute(offloadSteps, func() { tx.apply(false) }) // only whole units
+		if !tx.wrote && tx.txn == nil && !(tx.impatient && tx.applyMayWait()) {
+			tx.apply(false) // only whole units
 		} else {
 			it.over = tx.pairs(lo, hi, back)
 		}
@@ -67,12 +68,6 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 	tx.gaps.note(p, lo, hi, back)
 	it.skipRemoved()
 	return it
-}
-
-// appliesBeforeWalk reports whether a walk gives the index the earlier changes, instead of merging them from memory. Any
-// batch may fill a memtable, and then waits for the disk. So a caller that cannot wait merges all but many.
-func (tx *Tx) appliesBeforeWalk() bool {
-	return !tx.impatient && tx.scheduler == nil || len(tx.dirty) > 2*maxUndoRecords && (tx.scheduler != nil || !tx.MayStall())
 }
 
 // newIter returns an iterator over [lo, hi). That of the last walk saves half of a short one's time.

@@ -55,7 +55,12 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*DB, error) {
 }
 
 // written waits until a batch is durable, and gives its memory back.
-func (db *DB) written(b *pebble.Batch) error { return errors.Join(db.index.Wait(b), b.Close()) }
+func (db *DB) written(b *pebble.Batch) error {
+	begun := time.Now()
+	err := db.index.Wait(b)
+	db.slowDisks.Store(time.Since(begun) > slowCommit)
+	return errors.Join(err, b.Close())
+}
 
 // OpenMemory opens a new database that is gone when it is closed.
 func OpenMemory(o Options) (*DB, error) { return OpenFS(vfs.NewMem(), o) }

@@ -1,5 +1,7 @@
 package db
 
+import "time"
+
 // Scheduler lets the holder of a turn do other work during a long command. The turn goes on meanwhile, so the
 // command stays atomic.
 type Scheduler interface {
@@ -61,8 +63,14 @@ func (tx *Tx) ApplyLarge() {
 // that, so a caller that cannot wait needs a scheduler for them.
 func (tx *Tx) MayStall() bool { return len(tx.dirty) > 0 && tx.db.index.MayStall() }
 
-// WholeMayStall is MayStall for Whole, which usually leaves earlier changes in memory.
-func (tx *Tx) WholeMayStall() bool { return tx.MayStall() && !tx.mayShareBatch() }
+// slowCommit is the duration of a commit beyond which the disks count as slow.
+const slowCommit = 25 * time.Millisecond
+
+// applyMayWait is MayStall, and is also true while the disks are slow. Any batch may fill a memtable, and then waits
+// for them twice.
+func (tx *Tx) applyMayWait() bool {
+	return tx.MayStall() || len(tx.dirty) > 0 && tx.db.slowDisks.Load()
+}
 
 // batchSteps returns about how much work the next batch is.
 func (tx *Tx) batchSteps() int {

@@ -68,7 +68,7 @@ func (it *iter) advance() {
 	switch {
 	case a.first < len(a.records):
 		a.first++
-	case it.tx.scheduler != nil && a.isSlow():
+	case it.tx.scheduler != nil && !it.direct && a.isSlow():
 		it.tx.Compute(offloadSteps, it.readAhead)
 	default:
 		it.move()

@@ -111,3 +111,67 @@ func TestSlowLookupsAreOffloaded(t *testing.T) {
 		}
 	})
 }
+
+// sleeper is a scheduler whose pauses make every walk slow.
+type sleeper struct{}
+
+func (sleeper) Yield()              { time.Sleep(2 * slowRead) }
+func (sleeper) Offload(work func()) { work() }
+
+// A walk over names skips gaps with the index's iterator, also after it has passed many keys that its unit has removed.
+func TestSlowWalkOverRemovedKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := openLimited(t, vfs.NewMem(), Options{})
+		mustUpdate(t, d, func(tx *Tx) error {
+			for i := range 1000 {
+				tx.Set(slowField(i), slowValue(0), false)
+			}
+			return nil
+		})
+		var want, have []string
+		mustUpdate(t, d, func(tx *Tx) error {
+			for i := range 1000 {
+				if i%2 == 0 {
+					want = append(want, string(slowField(i)))
+				} else {
+					tx.Del(None, slowField(i))
+				}
+			}
+			tx.SetScheduler(sleeper{})
+			tx.Names(None, Bound{}, Bound{}, false, func(name []byte, _ Kind) bool {
+				have = append(have, string(name))
+				return len(have) <= len(want)
+			})
+			return nil
+		})
+		if !slices.Equal(have, want) {
+			t.Errorf("the walk has found %v", have)
+		}
+	})
+}
+
+// While commits are slow, a caller that cannot wait gives the index no batch for a walk.
+func TestWalksAvoidSlowDisks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var delay atomic.Int64
+		d := openLimited(t, errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpFileSyncData {
+				time.Sleep(time.Duration(delay.Load()))
+			}
+			return nil
+		})), Options{})
+		for _, took := range []time.Duration{2 * slowCommit, slowCommit / 2} {
+			delay.Store(int64(took))
+			mustUpdate(t, d, func(tx *Tx) error { tx.Set([]byte("a"), slowValue(0), false); return nil })
+			synctest.Wait()
+			tx, n := d.TryEnter(), 0
+			tx.Set([]byte("b"), slowValue(0), false)
+			tx.Unit()
+			tx.Names(None, Bound{}, Bound{}, false, func([]byte, Kind) bool { n++; return true })
+			if applied := len(tx.dirty) == 0; n != 2 || applied != (took < slowCommit) {
+				t.Errorf("after a commit of %v, the walk has found %d keys; applied: %t", took, n, applied)
+			}
+			tx.Leave()
+		}
+	})
+}

@@ -571,7 +571,7 @@ func (tx *Tx) batchBytes() (n int) {
 // apply gives what has changed to Pebble as one batch. With sync, the caller has
 // to wait for it, and it is nil if there is nothing to wait for.
 func (tx *Tx) apply(sync bool) *pebble.Batch {
-	if !sync && tx.scheduler != nil && (tx.batchSteps() >= offloadSteps || tx.MayStall()) {
+	if !sync && tx.scheduler != nil && (tx.batchSteps() >= offloadSteps || tx.applyMayWait()) {
 		tx.Compute(offloadSteps, func() { tx.apply(false) })
 		return nil
 	}

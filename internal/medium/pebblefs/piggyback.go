@@ -38,7 +38,7 @@ func (x *Index) Piggyback(runs []volume.Run) bool {
 	if fs == nil || fs.inMemory() || fs.isSqueezed() {
 		return false
 	}
-	return fs.vol.TakesRuns() && !fs.vol.BelowMinimum() && fs.vol.HasSpace(2*MaxPiggyback) && fs.piggyback.add(runs)
+	return fs.vol.TakesRuns() && fs.vol.MapCached(runs) && !fs.vol.BelowMinimum() && fs.vol.HasSpace(2*MaxPiggyback) && fs.piggyback.add(runs)
 }
 
 func (p *piggyback) add(runs []volume.Run) bool {

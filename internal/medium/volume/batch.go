@@ -59,6 +59,11 @@ func (v *Volume) TakesRuns() bool {
 	return v.wb == nil && !v.opts.DetectZeros && v.reclaim.delay.perPage.Load() == 0
 }
 
+// MapCached reports whether runs can be written without a read of the map, which could fail.
+func (v *Volume) MapCached(list []Run) bool {
+	return !slices.ContainsFunc(list, func(r Run) bool { return !v.pages.ready(r.pages().from, uint64(len(r.Data)/atoll.BlockSize)) })
+}
+
 // batchable sorts runs and returns their pages and their size, or nothing if they cannot share an entry at once.
 func (v *Volume) batchable(list []Run) (parts []pageRange, bytes int64) {
 	slices.SortFunc(list, func(a, b Run) int { return cmp.Compare(a.Off, b.Off) })

@@ -25,6 +25,8 @@ const (
 	// steadyRuns is how many small or medium runs in a row a segment needs for mediumAhead. A stream of large runs
 	// with a shorter one now and then would only write its bytes twice.
 	steadyRuns = 4
+	// mediumPerRound is how many runs of a round get mediumAhead, since all of its writers wait for the zeros.
+	mediumPerRound = 3
 	// slowFlush is the least time that counts as slow for a round's syncs.
 	slowFlush = 2 * time.Millisecond
 	// zeroByteCost is how long a slow disk takes for a byte of zeros (200 MB/s).
@@ -58,7 +60,8 @@ func (f *flushTimes) slowFor(bytes int) bool {
 
 // planAhead decides how many zeros a run gets, in a node whose flushes are shared. It also marks the medium runs whose
 // sync has to be timed: those of a growing file, to find out that flushes are slow, and all while they are.
-func (n *Node) planAhead(r *part, slow bool) {
+// Of the round's runs, so many more may get mediumAhead.
+func (n *Node) planAhead(r *part, slow bool, medium *int) {
 	s, blocks := r.seg, len(r.crcs)
 	if blocks > mediumRun {
 		s.steady = 0
@@ -71,7 +74,8 @@ func (n *Node) planAhead(r *part, slow bool) {
 	case blocks <= smallRun:
 		r.ahead = min(smallAhead, r.size-r.end())
 	case s.predatesOpen.Load(): // Batches beyond its tail may be the evidence of damage (segment rule Z5).
-	case slow && s.steady == steadyRuns && n.hasAmpleSpace():
+	case slow && s.steady == steadyRuns && *medium > 0 && n.hasAmpleSpace():
+		*medium--
 		r.ahead = min(mediumAhead, r.size-r.end())
 	}
 }

@@ -274,11 +274,11 @@ func (c *Committer) write(may bool) (much bool) {
 		bytes, writes, shared = bytes+b, writes+w, shared+s
 	}
 	much = may && bytes > 0 && bytes >= cmp.Or(c.much, muchBytes)
-	slow := !much && c.flushes.slowFor(bytes)
+	slow, medium := !much && c.flushes.slowFor(bytes), mediumPerRound
 	for _, h := range c.busy {
 		for _, r := range h.runs {
 			if len(r.vec) > 0 && r.err == nil && h.node.sharedFlush && r.seg.handle.file.Direct() {
-				h.node.planAhead(r, slow)
+				h.node.planAhead(r, slow, &medium)
 			}
 			// Runs in place share a flush, and the others a commit of the journal.
 			together := r.shared && shared > 1 || !r.shared && writes-shared > 1

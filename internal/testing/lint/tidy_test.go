@@ -57,7 +57,9 @@ func TestTidySource(t *testing.T) {
 func checkDecl(t *testing.T, fset *token.FileSet, d ast.Decl, test bool) {
 	switch d := d.(type) {
 	case *ast.FuncDecl:
-		if d.Name.Name == "init" && d.Recv == nil && !test {
+		// A standby has to begin before the other packages are initialized.
+		standby := strings.HasSuffix(fset.Position(d.Pos()).Filename, "fuse/standby/standby.go")
+		if d.Name.Name == "init" && d.Recv == nil && !test && !standby {
 			t.Errorf("%s: init function", fset.Position(d.Pos()))
 		}
 		if d.Name.IsExported() && d.Doc == nil && !test && exportedReceiver(d) {

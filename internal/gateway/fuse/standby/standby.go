@@ -3,8 +3,8 @@
 //
 // Every mount has such a process, and initializing all packages of the program would cost each of them 6 MB. So a
 // standby waits in this package's init, and the other packages are initialized only once the server has died. Go
-// initializes a package as soon as its imports are ready, in the order of import paths. This one must therefore import
-// nothing that os does not import itself, or that has nothing to initialize.
+// initializes a package as soon as its imports are ready, in the order of import paths. This one therefore imports only
+// the most basic ones.
 package standby
 
 import (
@@ -54,6 +54,7 @@ var wait = sync.OnceValue(func() bool {
 		n, err := socket.Read(buf)
 		switch {
 		case err == nil && n >= Header:
+			alive = time.Now()
 			go writeNotice(socket, append([]byte(nil), buf[:n]...))
 		case !os.IsTimeout(err):
 			return true

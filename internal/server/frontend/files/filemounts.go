@@ -592,7 +592,7 @@ func (f *Mounts) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*atol
 	}
 	if limit := f.env.Memory.MaxMounts(); len(f.by) >= limit {
 		f.mu.Unlock()
-		return nil, api.WithHint(fmt.Errorf("mount on %s: the server's memory allows %d mounts: %w", m.Dir, limit, atoll.ErrUnavailable),
+		return nil, api.WithHint(fmt.Errorf("mount on %s: the server's memory allows %d mounts: %w", m.Dir, limit, atoll.ErrBusy),
 			"unmount one, raise --memory, or mount with --client")
 	}
 	f.by[m.Dir] = m

@@ -65,7 +65,7 @@ func TestMountsAreLimitedByMemory(t *testing.T) {
 		f.by["/mnt/"+strconv.Itoa(i)] = newFileMount(mountRecord{})
 	}
 	_, err := f.MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: "/mnt/more"})
-	if !errors.Is(err, atoll.ErrUnavailable) || !strings.Contains(err.Error(), "allows 14 mounts") || len(f.by) != 14 {
+	if !errors.Is(err, atoll.ErrBusy) || !strings.Contains(err.Error(), "allows 14 mounts") || len(f.by) != 14 {
 		t.Errorf("with %d mounts: %v", len(f.by), err)
 	}
 }
