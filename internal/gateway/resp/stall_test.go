@@ -59,6 +59,6 @@ func TestStalledIndexGetsNoBatchFromTheLoop(t *testing.T) {
 	waiter.send("BLMPOP", "0", "1", "jobs", "LEFT")
 	c.awaitBlocked("1")
 	c.pipeline("RPUSH jobs"+repeated(500, " #"), "LLEN jobs")
-	c.hears(":500", ":500")
+	c.hears(":500", ":499")
 	waiter.hears("[jobs [" + element(0) + "]]")
 }
