@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"runtime/debug"
 	"slices"
 	"time"
@@ -157,6 +158,9 @@ func (k *sink) Yield() {
 
 // Offload implements db.Scheduler.
 func (k *sink) Offload(work func()) { work() }
+
+// Patience implements db.Scheduler. Nobody else waits for a stream.
+func (k *sink) Patience() time.Duration { return math.MaxInt64 }
 
 // readStreamed is conn.read for XREAD on a snapshot. It finds the streams that have entries before it answers.
 func (c *conn) readStreamed(tx *db.Tx, r *reading) bool {

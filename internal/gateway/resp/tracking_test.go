@@ -313,6 +313,7 @@ func TestTrackingAtOlderPrimary(t *testing.T) {
 
 func TestTrackingIsBounded(t *testing.T) {
 	addr, s := start(t, resp.Options{})
+	s.server.SetSlices(time.Hour) // A command that pauses reports its changes in several batches.
 	modest, greedy := dial(t, addr), dial(t, addr)
 	modest.want("+OK", "SET", "k", "v")
 	for _, c := range []*client{modest, greedy} {

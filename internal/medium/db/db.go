@@ -59,7 +59,7 @@ type DB struct {
 	longTurn atomic.Bool  // TryEnter has waited in vain since the last turn began.
 	spins    atomic.Int64 // This counts the waits of TryEnter.
 
-	slowDisks atomic.Bool // The last commit took longer than slowCommit.
+	lastCommit atomic.Int64 // The last commit has waited so many nanoseconds for the disks.
 
 	failure atomic.Pointer[error]
 	durable atomic.Uint64 // the last batch that is on all copies

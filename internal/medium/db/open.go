@@ -58,7 +58,7 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*DB, error) {
 func (db *DB) written(b *pebble.Batch) error {
 	begun := time.Now()
 	err := db.index.Wait(b)
-	db.slowDisks.Store(time.Since(begun) > slowCommit)
+	db.lastCommit.Store(int64(time.Since(begun)))
 	return errors.Join(err, b.Close())
 }
 

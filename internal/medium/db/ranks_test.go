@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -125,8 +126,9 @@ func TestRandomIsFair(t *testing.T) {
 // yieldCounter is a scheduler that counts how often a command yields.
 type yieldCounter int
 
-func (n *yieldCounter) Yield()              { *n++ }
-func (n *yieldCounter) Offload(work func()) { work() }
+func (n *yieldCounter) Yield()                  { *n++ }
+func (n *yieldCounter) Patience() time.Duration { return time.Hour }
+func (n *yieldCounter) Offload(work func())     { work() }
 
 // A read that is repeated on a snapshot does not walk to its first rank. Other reads there are right too.
 func TestSnapshotInheritsRank(t *testing.T) {

@@ -31,8 +31,9 @@ func (s *fixedSpace) Room() medium.Room {
 // onOffload is a scheduler that calls itself before each offloaded work.
 type onOffload func()
 
-func (onOffload) Yield()                 {}
-func (fn onOffload) Offload(work func()) { fn(); work() }
+func (onOffload) Yield()                  {}
+func (fn onOffload) Offload(work func())  { fn(); work() }
+func (onOffload) Patience() time.Duration { return time.Hour }
 
 // A removal that rewrites its key reserves the space for that, and is refused for space if there is none.
 func TestRefillNeedsSpace(t *testing.T) {

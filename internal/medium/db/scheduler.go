@@ -9,6 +9,8 @@ type Scheduler interface {
 	Yield()
 	// Offload runs long work that does not yield, possibly on another goroutine, and returns after it.
 	Offload(work func())
+	// Patience returns how long a lookup or a walk may take before the next ones are offloaded.
+	Patience() time.Duration
 }
 
 // A step is about as much work as one record in memory.
@@ -22,7 +24,11 @@ const (
 )
 
 // SetScheduler sets the scheduler until the turn ends. It may be nil.
-func (tx *Tx) SetScheduler(s Scheduler) { tx.scheduler = s }
+func (tx *Tx) SetScheduler(s Scheduler) {
+	if tx.scheduler = s; s != nil {
+		tx.patience = s.Patience()
+	}
+}
 
 // Step counts work, and may pause or abort the command.
 func (tx *Tx) Step(steps int) {
@@ -69,7 +75,7 @@ const slowCommit = 25 * time.Millisecond
 // applyMayWait is MayStall, and is also true while the disks are slow. Any batch may fill a memtable, and then waits
 // for them twice.
 func (tx *Tx) applyMayWait() bool {
-	return tx.MayStall() || len(tx.dirty) > 0 && tx.db.slowDisks.Load()
+	return tx.MayStall() || len(tx.dirty) > 0 && time.Duration(tx.db.lastCommit.Load()) > max(slowCommit, tx.patience)
 }
 
 // batchSteps returns about how much work the next batch is.

@@ -6,8 +6,6 @@ import "time"
 // tell beforehand which read will wait. So once a walk or a lookup has been slow, the next ones are offloaded.
 
 const (
-	// slowRead is how long a lookup or a walk may take before that happens.
-	slowRead = 5 * time.Millisecond
 	// slowLookups is how many lookups are offloaded after a slow one.
 	slowLookups = 4
 	// maxWalkAhead bounds the bytes that a walk reads at once.
@@ -28,7 +26,7 @@ func (tx *Tx) lookUp(key []byte) []byte {
 
 // noteLookup records how long a lookup took.
 func (tx *Tx) noteLookup(d time.Duration) {
-	if tx.waited(d); d > slowRead {
+	if tx.waited(d); tx.patience > 0 && d > tx.patience {
 		tx.slow = slowLookups
 	} else if tx.slow > 0 {
 		tx.slow--
@@ -68,7 +66,7 @@ func (it *iter) advance() {
 	switch {
 	case a.first < len(a.records):
 		a.first++
-	case it.tx.scheduler != nil && !it.direct && a.isSlow():
+	case it.tx.scheduler != nil && !it.direct && a.isSlow(it.tx.patience):
 		it.tx.Compute(offloadSteps, it.readAhead)
 	default:
 		it.move()
@@ -76,14 +74,14 @@ func (it *iter) advance() {
 }
 
 // isSlow reads the clock about once for each block of a table, so short walks never do.
-func (a *walkAhead) isSlow() bool {
+func (a *walkAhead) isSlow(patience time.Duration) bool {
 	const blockBytes = 4 << 10
 	if !a.slow && a.walked >= a.clock+blockBytes {
 		now := time.Now()
 		if a.clock == 0 {
 			a.begun = now
 		}
-		a.clock, a.slow = a.walked, now.Sub(a.begun) > slowRead
+		a.clock, a.slow = a.walked, now.Sub(a.begun) > patience
 	}
 	return a.slow
 }

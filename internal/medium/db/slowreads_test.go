@@ -20,7 +20,10 @@ type waitCounter struct {
 	waited, all atomic.Int64
 }
 
-func (*waitCounter) Yield() {}
+const slowRead = 5 * time.Millisecond
+
+func (*waitCounter) Yield()                  {}
+func (*waitCounter) Patience() time.Duration { return slowRead }
 
 func (w *waitCounter) Offload(work func()) {
 	w.offloaded.Store(true)
@@ -115,8 +118,9 @@ func TestSlowLookupsAreOffloaded(t *testing.T) {
 // sleeper is a scheduler whose pauses make every walk slow.
 type sleeper struct{}
 
-func (sleeper) Yield()              { time.Sleep(2 * slowRead) }
-func (sleeper) Offload(work func()) { work() }
+func (sleeper) Yield()                  { time.Sleep(2 * slowRead) }
+func (sleeper) Patience() time.Duration { return slowRead }
+func (sleeper) Offload(work func())     { work() }
 
 // A walk over names skips gaps with the index's iterator, also after it has passed many keys that its unit has removed.
 func TestSlowWalkOverRemovedKeys(t *testing.T) {

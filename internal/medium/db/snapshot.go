@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"sync"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -125,6 +127,8 @@ func (u untilDone) Yield() {
 
 // Offload implements Scheduler.
 func (untilDone) Offload(work func()) { work() }
+
+func (untilDone) Patience() time.Duration { return math.MaxInt64 }
 
 // keys is Keys for the rows of an iterator, which it closes. It copies each row's storage key to last, unless that is nil.
 func (s *Snapshot) keys(it *iter, last *[]byte, fn func(tx *Tx, kind Kind, name []byte) error) error {

@@ -195,8 +195,9 @@ func TestInterruptedCopy(t *testing.T) {
 
 type yieldCounter int
 
-func (n *yieldCounter) Yield()              { *n++ }
-func (n *yieldCounter) Offload(work func()) { work() }
+func (n *yieldCounter) Yield()                  { *n++ }
+func (n *yieldCounter) Patience() time.Duration { return time.Hour }
+func (n *yieldCounter) Offload(work func())     { work() }
 
 // Copies and refills let other clients run.
 func TestSpillsYield(t *testing.T) {

@@ -70,12 +70,13 @@ type Tx struct {
 	appliedSize int    // size when the last batch was made
 	batchSeq    uint64 // This was counters.seq in the last batch.
 
-	slow          int    // So many more lookups are offloaded.
-	impatient     bool   // The turn began with TryEnter.
-	frozen        bool   // it is a snapshot's, and changes nothing
-	purging       bool   // Lookups remove concealed keys.
-	removedFields int    // overdue ones, in this unit
-	nextOverdue   []byte // the timeKey at which their removal last stopped
+	slow          int           // So many more lookups are offloaded.
+	patience      time.Duration // This is that of the last scheduler, or 0.
+	impatient     bool          // The turn began with TryEnter.
+	frozen        bool          // it is a snapshot's, and changes nothing
+	purging       bool          // Lookups remove concealed keys.
+	removedFields int           // overdue ones, in this unit
+	nextOverdue   []byte        // the timeKey at which their removal last stopped
 
 	forgotAt int // This was size at the last ForgetReads.
 
