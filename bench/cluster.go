@@ -31,6 +31,7 @@ type cluster struct {
 	group    *cgroup    // nil: that of this process
 	port     int
 	args     []string
+	env      []string
 	demo     bool // The server is a demo, which can delay its disks.
 	cmd      *exec.Cmd
 	client   *api.Client
@@ -92,6 +93,7 @@ func (c *cluster) start(ctx context.Context) error {
 	cmd := c.group.command(c.bin, args...)
 	cmd.Stderr = os.Stderr
 	cmd.Env = append(os.Environ(), "ATOLL_FOLLOW_AFTER=0") // A gateway stays one. Older binaries would refuse the flag.
+	cmd.Env = append(cmd.Env, c.env...)
 	if err := c.host.within(cmd.Start); err != nil {
 		return fmt.Errorf("start %s: %w", c.bin, err)
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -28,6 +26,7 @@ type layout struct {
 	bin     string
 	servers int // servers is 1 or 3.
 	args    []string
+	env     []string
 	redis   bool         // Each server listens for Redis clients.
 	hosts   []*namespace // hosts has one entry per server, or is nil for loopback.
 }
@@ -57,7 +56,7 @@ func (d *deployment) addServer(ctx context.Context, l layout) error {
 	if err != nil {
 		return err
 	}
-	s := &cluster{bin: l.bin, dir: dir, port: port}
+	s := &cluster{bin: l.bin, dir: dir, port: port, env: l.env}
 	if l.hosts != nil {
 		s.host = l.hosts[len(d.servers)]
 	}
@@ -190,17 +189,9 @@ func (d *deployment) profile(ctx context.Context, dir, name string, work func() 
 }
 
 func (c *cluster) saveProfile(ctx context.Context, path string) error {
-	resp, err := c.client.Get(ctx, fmt.Sprintf("/debug/pprof/profile?seconds=%.0f", profileTime.Seconds()))
+	data, err := c.debugFile(ctx, "profile", profileTime)
 	if err != nil {
-		return fmt.Errorf("take a profile: %w", err)
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("take a profile: %s", resp.Status)
-	}
-	data, err := io.ReadAll(resp.Body)
-	if err != nil {
-		return fmt.Errorf("take a profile: %w", err)
+		return err
 	}
 	return os.WriteFile(path, data, 0o644)
 }

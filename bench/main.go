@@ -61,6 +61,7 @@ func parts() []part {
 		{scenario{"delay", (*versionsBench).delay}, 5, time.Second, delayRows(nil)},
 		{scenario{"crowd", (*versionsBench).crowd}, 5, 2 * time.Second, crowdRows},
 		{scenario{"scan", (*versionsBench).scan}, 5, time.Second, scanRows},
+		{scenario{"ceilings", (*versionsBench).ceilings}, 5, 4 * time.Second, ceilingRows},
 		{scenario{"classes", (*versionsBench).classes}, 5, time.Second, nil},
 		{followScenario("volume", volumeSteps), 5, time.Second, nil},
 		{followScenario("db", databaseSteps), 5, time.Second, nil},
