@@ -77,7 +77,7 @@ func (r *comparison) deriveCeilings(ctx context.Context) (err error) {
 
 // deriveCeiling runs a row once, and adds its figures to the table.
 func (r *comparison) deriveCeiling(ctx context.Context, d *deployment, row workload, v binary, locks *heldLocks) error {
-	if v.suffix != "" { // Its source is not at hand.
+	if v.suffix != "" { // Its source is not at hand, so its mutexes are left out.
 		locks = nil
 	}
 	if err := r.prepareCeiling(ctx, d, row); err != nil {
@@ -119,9 +119,7 @@ func (r *comparison) deriveCeiling(ctx context.Context, d *deployment, row workl
 		r.table.add(name+": derived ceiling", "k/s", goal{least: 100}, perSecond/1e3)
 	}
 	r.table.add(name+": busiest goroutine", "µs", goal{}, goroutine)
-	if locks != nil {
-		r.table.add(name+": busiest mutex", "µs", goal{}, lock)
-	}
+	r.table.add(name+": busiest mutex", "µs", goal{}, lock)
 	return nil
 }
 

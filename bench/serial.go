@@ -18,6 +18,13 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
+const (
+	// redisLoop is a function that only one goroutine runs at a time, though not always the same. It counts as a mutex.
+	redisLoop = "resp.(*loop).lead"
+	// connectionMutex has one instance for each connection between servers, which also has a goroutine that sends.
+	connectionMutex = "wire s.writing"
+)
+
 // serialPart is work that only one core can do at a time: that of one goroutine, or that under one mutex.
 type serialPart struct {
 	name  string
@@ -60,10 +67,11 @@ func readSerialParts(events []byte, locks *heldLocks) (parts serialParts, err er
 		return parts, fmt.Errorf("read a trace: %w", err)
 	}
 	var total float64
-	goroutines, mutexes := map[trace.GoID]serialPart{}, map[string]serialPart{}
+	goroutines, mutexes, senders := map[trace.GoID]serialPart{}, map[string]serialPart{}, map[trace.GoID]serialPart{}
 	for {
 		event, err := reader.ReadEvent()
 		if err == io.EOF {
+			mutexes[connectionMutex] = serialPart{connectionMutex, ofOneConnection(busiestFirst(senders, 1))}
 			return serialParts{busiestFirst(goroutines, total), busiestFirst(mutexes, total)}, nil
 		} else if err != nil {
 			return parts, fmt.Errorf("read a trace: %w", err)
@@ -76,6 +84,9 @@ func readSerialParts(events []byte, locks *heldLocks) (parts serialParts, err er
 		for frame := range event.Stack().Frames() {
 			if strings.HasPrefix(frame.Func, modulePath) {
 				root = path.Base(frame.Func)
+			}
+			if root == redisLoop {
+				held[redisLoop] = true
 			}
 			if locks != nil {
 				for _, name := range locks.at(frame.File, int(frame.Line)) {
@@ -90,13 +101,27 @@ func readSerialParts(events []byte, locks *heldLocks) (parts serialParts, err er
 		for name := range held {
 			mutexes[name] = serialPart{name, mutexes[name].share + 1}
 		}
+		if held[connectionMutex] {
+			senders[event.Goroutine()] = serialPart{root, senders[event.Goroutine()].share + 1}
+		}
 	}
+}
+
+// ofOneConnection adds up what the holders of connectionMutex may have done on the busiest connection.
+// Goroutines that run the same function as its busiest holder belong to other connections.
+func ofOneConnection(holders []serialPart) (sum float64) {
+	for i, h := range holders {
+		if i == 0 || h.name != holders[0].name {
+			sum += h.share
+		}
+	}
+	return sum
 }
 
 func busiestFirst[K comparable](samples map[K]serialPart, total float64) []serialPart {
 	parts := slices.SortedFunc(maps.Values(samples), func(a, b serialPart) int { return cmp.Compare(b.share, a.share) })
 	for i := range parts {
-		parts[i].share /= total
+		parts[i].share /= max(total, 1)
 	}
 	return parts
 }
