@@ -60,8 +60,8 @@ type File interface {
 	// are on stable storage on return, as after Sync of this file; what other
 	// calls wrote before is not, unless synced. The slices are not kept.
 	WriteVec(v [][]byte, off int64, durable bool) error
-	// Sync makes data and size durable (fdatasync). After an error the file's
-	// unsynced contents are unknown for ever: never call Sync again (S6).
+	// Sync makes data and size durable (fdatasync). After an error the unsynced contents are unknown, and
+	// no further Sync makes them durable. Only after ErrNoSpace may they be written and synced again (S6).
 	Sync() error
 	// Truncate sets the size in bytes.
 	Truncate(size int64) error

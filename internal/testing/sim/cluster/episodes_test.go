@@ -35,6 +35,9 @@ func (w *world) run() {
 	for range 1 + w.rng.IntN(2) { // Drawn this early, a seed's episodes do not change with the product.
 		w.plan.episodes = append(w.plan.episodes, pick(w, laterEpisodes...))
 	}
+	if w.seed%5 == 3 {
+		w.plan.episodes = append(w.plan.episodes, (*world).streamToSlowDisks)
+	}
 	w.startCluster()
 	w.addRemote()
 	checkAlerts := w.addWebhook()
