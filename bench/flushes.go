@@ -11,7 +11,8 @@ import (
 	"github.com/atollstore/atoll/e2e/rig"
 )
 
-// sharedFlushes counts the device flushes of a batch while new volumes are busy on the same modelled SSDs.
+// sharedFlushes counts the device flushes of a batch while four volumes are busy on the same modelled SSDs.
+// The first round is the worst, since a new volume begins with several small segments.
 func (b *versionsBench) sharedFlushes(ctx context.Context, w *rig.World) error {
 	const volumes, writeSize = 4, 128 << 10
 	if err := installed("fio"); err != nil {
@@ -22,16 +23,16 @@ func (b *versionsBench) sharedFlushes(ctx context.Context, w *rig.World) error {
 		return err
 	}
 	s := c.Servers[0]
-	for round := range b.rounds {
-		names, err := s.CreateVolumes(ctx, fmt.Sprint("round", round, "-"), volumes, gib)
-		if err != nil {
-			return err
-		}
-		d := fioDisk{size: gib}
-		for _, name := range names {
-			d.args = slices.Concat(d.args, []string{"--name=" + name}, nbdDisk(s.VolumeURI(name), gib).args, []string{"--buffer_pattern=0x01"})
-		}
-		d.args = d.args[1:] // The first job has a name already.
+	names, err := s.CreateVolumes(ctx, "busy", volumes, gib)
+	if err != nil {
+		return err
+	}
+	d := fioDisk{size: gib}
+	for _, name := range names {
+		d.args = slices.Concat(d.args, []string{"--name=" + name}, nbdDisk(s.VolumeURI(name), gib).args, []string{"--buffer_pattern=0x01"})
+	}
+	d.args = d.args[1:] // The first job has a name already.
+	for range b.rounds {
 		if err := c.Idle(ctx); err != nil {
 			return err
 		}

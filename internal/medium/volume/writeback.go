@@ -19,6 +19,8 @@ import (
 const (
 	// flushEntries is how many entries the flusher has in the log at once.
 	flushEntries = 4
+	// It has more while bulkPages wait, which is for streams.
+	bulkPages = 256
 	// flushRetry is how long the flusher rests after an error that may pass.
 	flushRetry = time.Second
 	// drainTime is how long it may take to write what is held, but heldMin may
@@ -37,6 +39,7 @@ const (
 type writeback struct {
 	v     *Volume
 	limit int64
+	depth func() int64 // See medium.Medium.Depth.
 	part  *budget.Part // of the share of all write caches, or nil
 	kick  chan struct{}
 
@@ -85,6 +88,10 @@ func newWriteback(v *Volume) *writeback {
 	w := &writeback{
 		v: v, limit: v.opts.DirtyBytes, kick: make(chan struct{}, 1),
 		index: make(map[pageNo]*dirtyPage), progress: make(chan struct{}),
+	}
+	w.depth = func() int64 { return 0 }
+	if s, ok := v.store.(interface{ Depth() int64 }); ok {
+		w.depth = s.Depth
 	}
 	if s := v.opts.Memory.Share(budget.WriteCache); s != nil {
 		w.part = s.Join(nil)
@@ -271,12 +278,13 @@ func (w *writeback) room(ctx context.Context, failures uint64) error {
 }
 
 // allowed is how much may be held now: what the log takes in drainTime, so that
-// a flush or a backup takes not much longer, within bounds. mu is held.
+// a flush or a backup takes not much longer, within bounds. A log with slow flushes
+// needs more to be kept busy. mu is held.
 func (w *writeback) allowed() int64 {
 	if w.halted {
 		return 1 << 62 // who is inside is to get out
 	}
-	limit := min(max(int64(w.rate*drainTime.Seconds()), heldMin), w.limit)
+	limit := min(max(int64(w.rate*drainTime.Seconds()), heldMin, w.depth()), w.limit)
 	if w.part != nil {
 		return min(limit, max(w.part.Limit(), partMin))
 	}
@@ -480,7 +488,7 @@ func (w *writeback) send() bool {
 	var refused *flushOp // by Submit, behind all in flight
 	var cause error
 	for {
-		for len(flight) < flushEntries && cause == nil {
+		for cause == nil && (len(flight) < flushEntries || w.hasBulk()) {
 			op := w.take()
 			if op == nil {
 				break
@@ -510,6 +518,13 @@ func (w *writeback) send() bool {
 		w.putBack(failed, cause)
 	}
 	return cause == nil
+}
+
+// hasBulk reports whether enough pages wait for an entry beyond flushEntries.
+func (w *writeback) hasBulk() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.queue)-w.head >= bulkPages
 }
 
 // take builds the next entry from the head of the queue.

@@ -66,3 +66,7 @@ func (c *writerCore) worthBatch() bool {
 	payload := int(c.cur.end-c.cur.acked) - c.inflight
 	return payload+min(c.waitBlocks, atoll.MaxBatchBlocks) <= c.depth.limit(c.now)
 }
+
+// Depth returns how many bytes the writer has lately been willing to have in flight. A caller that gives it fewer
+// at a time leaves the replicas idle.
+func (w *Writer) Depth() int64 { return atoll.BlockNo(w.depth.Load()).Bytes() }

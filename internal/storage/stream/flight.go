@@ -139,6 +139,7 @@ func (w *Writer) answer(a *wire.Append, ev event) {
 func (w *Writer) ack(fx effect) {
 	w.advance(fx)
 	w.noteAlone(fx)
+	w.depth.Store(int32(w.core.depth.limit(w.core.now)))
 	blocks := 0
 	oldest := w.ring[fx.first%maxEntries].queued
 	for p := fx.first; p < fx.first+uint64(fx.n); p++ {

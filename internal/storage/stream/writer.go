@@ -108,6 +108,7 @@ type Writer struct {
 		tail       Tail
 	}
 
+	depth  atomic.Int32 // The core allowed this many blocks in flight at the last acknowledgement.
 	alone  atomic.Int32 // batches in a row that were one entry, with none behind it
 	queued atomic.Int32 // entries given to submit that the core does not have yet
 
