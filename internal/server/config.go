@@ -543,7 +543,9 @@ func (c *Config) has(role string) bool {
 // Procs returns the GOMAXPROCS to run with: twice the cores and at least four,
 // because goroutines in short blocking system calls hold on to their processor
 // and would starve those that fill the next batch.
-func Procs() int { return max(4, 2*runtime.NumCPU()) }
+func Procs() int { return max(4, procsPerCore*runtime.NumCPU()) }
+
+const procsPerCore = 2
 
 // DemoConfig is the configuration of "atoll demo": nodes directories under dir,
 // each with its limit.

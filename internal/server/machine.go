@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"os"
+	"runtime"
 	"strings"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/cluster/disks"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 	"github.com/atollstore/atoll/internal/gateway/resp"
+	"github.com/atollstore/atoll/internal/storage/wire"
 )
 
 // Machine is what a simulation replaces around a server. The zero value is the real machine.
@@ -30,6 +32,9 @@ type Machine struct {
 	CheckpointBytes int64          // A medium takes a checkpoint after this much log.
 	ManifestAfter   int            // A medium writes a manifest once its head lists this many segments.
 	ChainBlocks     int            // A batch of this many blocks passes from replica to replica.
+	Stripes         int            // A connection to another server has up to this many stripes, or none if it is negative.
+	StripeBytes     int            // A payload of this size goes to a stripe.
+	StripeRate      int            // Stripes are used from so many bytes a second, or always if it is negative.
 	MinReplicaRead  int            // Gateways read from replicas from this size on.
 	ObserveCipher   crypt.Observer // ObserveCipher sees all that media encrypt.
 }
@@ -37,6 +42,7 @@ type Machine struct {
 func (m Machine) withDefaults() Machine {
 	m.Net = cmp.Or[host.Net](m.Net, host.TCP{})
 	m.PID = cmp.Or(m.PID, os.Getpid())
+	m.Stripes = cmp.Or(m.Stripes, wire.StripesFor(runtime.GOMAXPROCS(0)/procsPerCore))
 	if m.Hostname == "" {
 		m.Hostname, _ = os.Hostname() // Without a name, the machine is known by its boot ID.
 	}

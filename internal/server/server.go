@@ -370,6 +370,7 @@ func (s *Server) openMembers(_, bg context.Context) error {
 	conf.NextProtos = []string{listen.ProtoWire}
 	peers := wire.NewPeers(wire.PeersOptions{
 		Net: s.self.Net, TLS: conf, Cluster: s.cluster.ID, Conns: 2, Log: s.log, Metrics: s.metrics.wire,
+		Stripes: s.opts.Machine.Stripes, StripeBytes: s.opts.Machine.StripeBytes, StripeRate: s.opts.Machine.StripeRate,
 	})
 	s.wirePeers = peers
 	s.onStop(peers.Close)
@@ -384,7 +385,7 @@ func (s *Server) openMembers(_, bg context.Context) error {
 	s.newDisks()
 	data := wire.Serve(wire.ServerOptions{
 		Listener: m.Wire, Cluster: s.cluster.ID, Lookup: s.disks.Lookup, Forward: s.nodes.Remote, Log: s.log, Metrics: s.metrics.wire,
-		Memory: s.memory.Share(budget.Forwarding), RequestMemory: s.memory.Share(budget.Replication),
+		Memory: s.memory.Share(budget.Forwarding), RequestMemory: s.memory.Share(budget.Replication), Stripes: s.opts.Machine.Stripes,
 	})
 	s.onStop(data.Close)
 	return nil

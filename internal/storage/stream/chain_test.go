@@ -43,6 +43,7 @@ type testLink struct {
 	slow, damages atomic.Bool
 	perMiB        atomic.Int64 // Each MiB is delayed for this duration.
 	lag           atomic.Int64 // Each write is delayed for this duration.
+	readLag       atomic.Int64 // Each read, of at most 64 KiB, is delayed for this duration.
 }
 
 type linkedNet struct {
@@ -60,6 +61,16 @@ type linkedConn struct {
 	link *testLink
 }
 
+func (c linkedConn) Read(p []byte) (int, error) {
+	lag := time.Duration(c.link.readLag.Load())
+	if lag == 0 {
+		return c.Conn.Read(p)
+	}
+	n, err := c.Conn.Read(p[:min(len(p), 64<<10)])
+	time.Sleep(lag)
+	return n, err
+}
+
 func (c linkedConn) Write(p []byte) (int, error) {
 	if c.link.slow.Load() {
 		time.Sleep(20 * time.Duration(len(p)) * time.Second / linkRate)
@@ -75,6 +86,7 @@ func (c linkedConn) Write(p []byte) (int, error) {
 }
 
 // newLinkedCluster has a copyset of nodes 1 to 3, and a spare node. The server numbered old knows no chains.
+// The servers allow stripes, which their links are too slow to use.
 func newLinkedCluster(t *testing.T, old int) *linkedCluster {
 	return linkCluster(t, newFakeCluster(t, 4), old)
 }
@@ -90,7 +102,7 @@ func linkCluster(t *testing.T, fake *fakeCluster, old int) *linkedCluster {
 	for i := range c.links {
 		name, self, node := fmt.Sprint("host", i), atoll.UUID{byte(i)}, c.nodes[atoll.NodeID(i)]
 		c.state.Processes[self] = catalog.Process{Host: name}
-		peers := wire.NewPeers(wire.PeersOptions{Net: linkedNet{c.net.Node(name), &c.links[i]}})
+		peers := wire.NewPeers(wire.PeersOptions{Net: linkedNet{c.net.Node(name), &c.links[i]}, Stripes: 3})
 		view := NewNodes(NodesOptions{
 			Catalog: c, Seed: 1, Self: func() atoll.UUID { return self },
 			Dial: func(rec catalog.Node) wire.Node { return peers.Client(rec.Addr, rec.ID, rec.Incarnation) },
@@ -110,7 +122,7 @@ func linkCluster(t *testing.T, fake *fakeCluster, old int) *linkedCluster {
 		}
 		c.memory[i] = budget.New(1 << 30).Share(budget.Forwarding)
 		c.offers[i] = budget.NewCacheShare(budget.Replication, 1<<30)
-		o := wire.ServerOptions{Listener: l, Lookup: lookup, Memory: c.memory[i], RequestMemory: c.offers[i]}
+		o := wire.ServerOptions{Listener: l, Lookup: lookup, Memory: c.memory[i], RequestMemory: c.offers[i], Stripes: 3}
 		if i != old {
 			o.Forward = view.Remote
 		}

@@ -140,6 +140,7 @@ func (ch *Chain) send(conn *conn, route []atoll.NodeID) {
 		for _, b := range payload {
 			h.dataCRC = crc32.Update(h.dataCRC, castagnoli, b)
 		}
+		h.stripes = conn.chooseStripes(mPart, h.payload)
 		frame := conn.out.begin(p.size())
 		if frame == nil {
 			return

@@ -111,7 +111,7 @@ func (c *Client) Append(a *Append) {
 		return
 	}
 	r.encode(p[headerSize:])
-	conn.out.commit(p, &header{method: mAppend, id: id, payload: size}, vec, nil, 0)
+	conn.out.commit(p, &header{method: mAppend, id: id, payload: size, stripes: conn.chooseStripes(mAppend, size)}, vec, nil, 0)
 	if alone {
 		conn.out.trySend()
 	} else {
@@ -154,6 +154,9 @@ func (c *Client) call(ctx context.Context, m method, l *link, r *request, buf *h
 		return response{}, nil, err
 	}
 	h.id = k.id()
+	if m.carries(false) || m.carries(true) {
+		h.stripes = conn.chooseStripes(m, h.payload+room)
+	}
 	r.node, r.incarnation, r.timeout = c.node, c.incarnation, atoll.RequestTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		r.timeout = min(r.timeout, time.Until(deadline))
@@ -264,8 +267,8 @@ func (c *Client) Seal(ctx context.Context, seg atoll.SegmentID, epoch atoll.Epoc
 	return err
 }
 
-// Read implements Node. dst is filled straight from the connection; after an
-// error its contents are undefined.
+// Read implements Node. dst is filled straight from the connection, or copied
+// from a stripe's buffer; after an error its contents are undefined.
 func (c *Client) Read(ctx context.Context, seg atoll.SegmentID, block atoll.BlockNo, dst []byte) error {
 	if len(dst)%atoll.BlockSize != 0 {
 		return c.at(mRead, seg, fmt.Errorf("%d bytes are not a whole number of blocks: %w", len(dst), atoll.ErrInvalid))
@@ -273,8 +276,13 @@ func (c *Client) Read(ctx context.Context, seg atoll.SegmentID, block atoll.Bloc
 	for len(dst) > 0 {
 		p := dst[:min(len(dst), maxPayload)]
 		r := request{seg: seg, block: block, count: len(p) / atoll.BlockSize}
-		if _, _, err := c.call(ctx, mRead, c.link(seg), &r, nil, len(p), p); err != nil {
+		_, striped, err := c.call(ctx, mRead, c.link(seg), &r, nil, len(p), p)
+		if err != nil {
 			return c.at(mRead, seg, err)
+		}
+		if striped != nil {
+			copy(p, striped.Bytes())
+			striped.Release()
 		}
 		dst = dst[len(p):]
 		block += atoll.BlockNo(r.count)

@@ -3,6 +3,7 @@ package wire
 import (
 	"bufio"
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -28,6 +29,11 @@ type conn struct {
 	receiving *call
 	progress  atomic.Uint64 // counts reads that gave bytes
 	chains    atomic.Bool   // The server has announced featureChains.
+
+	name        atoll.UUID // Its stripes repeat it to the server.
+	stripes     *stripes
+	choice      stripeChoice
+	stopStripes context.CancelFunc
 
 	mu struct {
 		sync.Mutex // guards the fields below and the state of every call
@@ -88,6 +94,15 @@ func newConn(l *link) *conn {
 	c.out.wake = make(chan struct{}, 1)
 	c.out.metrics = l.o.metrics
 	c.mu.window, c.mu.requests = firstWindow, firstRequests
+	if l.o.stripes > 0 {
+		rand.Read(c.name[:])
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	c.stripes, c.stopStripes = newStripes(ctx, stripeOwner{
+		metrics: l.o.metrics, sent: &c.choice.sent, pieceBytes: pieceFactor * l.o.stripeBytes,
+		heard: c.heard, written: func(int) {}, broken: func(err error) { c.kill(c.unreachable(err)) },
+	}), stop
+	c.out.stripes, c.out.meter = c.stripes, &c.choice.sent
 	return c
 }
 
@@ -107,6 +122,15 @@ func (c *conn) run() {
 	c.link.gone(c, made, err)
 	c.out.close()
 	c.failAll(err)
+	c.stopStripes()
+	c.stripes.close()
+}
+
+// heard notes bytes from the server.
+func (c *conn) heard(bytes int) {
+	c.progress.Add(1)
+	c.choice.received.add(bytes)
+	c.link.o.metrics.got(bytes)
 }
 
 func (c *conn) serve() (made bool, err error) {
@@ -178,33 +202,42 @@ func (c *conn) dial() (net.Conn, error) {
 	return stream, nil
 }
 
-// hello compares identities (L1) and learns what the server takes.
-func (c *conn) hello(stream net.Conn) error {
+// greet compares identities (L1) on the connection, or on its stripe with the given number from 1.
+func (c *conn) greet(stream net.Conn, r *frameReader, stripe int) (w welcome, err error) {
 	o := &c.link.o
-	frame := make([]byte, headerSize+helloSize)
-	m := hello{min: version, max: version, cluster: o.cluster, process: o.process}
+	m := hello{min: version, max: version, cluster: o.cluster, process: o.process, stripe: stripe, name: c.name}
+	frame := make([]byte, headerSize+m.size())
 	m.encode(frame[headerSize:])
-	encodeHeader(frame, &header{method: mHello, body: helloSize, bodyCRC: checksum(frame[headerSize:])})
+	encodeHeader(frame, &header{method: mHello, body: m.size(), bodyCRC: checksum(frame[headerSize:])})
 	if _, err := stream.Write(frame); err != nil {
-		return err
+		return w, err
 	}
-	h, body, err := c.frame()
+	h, body, err := r.frame()
+	if err != nil {
+		return w, err
+	}
+	if h.method != mHello || !h.reply {
+		return w, fmt.Errorf("answer to hello is %v: %w", h.method, atoll.ErrCorrupt)
+	}
+	if err := w.decode(body); err != nil {
+		return w, err
+	}
+	if w.err != nil {
+		return w, fmt.Errorf("reach %s: %w", o.addr, w.err)
+	}
+	if w.cluster != o.cluster {
+		return w, fmt.Errorf("reach %s: it is of cluster %v, not %v: %w", o.addr, w.cluster, o.cluster, atoll.ErrIdentity)
+	}
+	return w, nil
+}
+
+// hello greets the server and learns what it takes.
+func (c *conn) hello(stream net.Conn) error {
+	w, err := c.greet(stream, &c.frameReader, 0)
 	if err != nil {
 		return err
 	}
-	var w welcome
-	if h.method != mHello || !h.reply {
-		return fmt.Errorf("answer to hello is %v: %w", h.method, atoll.ErrCorrupt)
-	}
-	if err := w.decode(body); err != nil {
-		return err
-	}
-	if w.err != nil {
-		return fmt.Errorf("reach %s: %w", o.addr, w.err)
-	}
-	if w.cluster != o.cluster {
-		return fmt.Errorf("reach %s: it is of cluster %v, not %v: %w", o.addr, w.cluster, o.cluster, atoll.ErrIdentity)
-	}
+	c.choice.agreed.Store(int32(min(w.stripes, c.link.o.stripes)))
 	c.chains.Store(w.features&featureChains != 0)
 	c.mu.Lock()
 	c.mu.up = true
@@ -228,6 +261,7 @@ func (c *conn) kill(cause error) {
 	if raw != nil {
 		raw.Close()
 	}
+	c.stopStripes()
 }
 
 // write is the writing goroutine.

@@ -47,9 +47,14 @@
 //	    until each has reported it whole, and else sends it there itself.
 //	L9  A server offers each connection a part of its memory, and at least enough
 //	    for two frames. Only clients wait for it, so the server goes on reading.
+//	L10 A fast connection sends large payloads on stripes: further connections,
+//	    each with its own goroutines. Frames stay on the connection, whose receiver
+//	    takes their pieces in order. A stripe reads one piece ahead, so it drops
+//	    nothing and cannot deadlock. If it breaks or stalls, the connection does.
 //
 // Locks: link.mu, conn.mu and sender.mu guard memory work only, and none is
-// taken while another is held. sender.writing comes before sender.mu, and only
+// taken while another is held, but for a stripe's sender.mu under its connection's.
+// sender.writing comes before sender.mu, and only
 // the writing goroutine waits for it. Chain.mu and assembler.mu come before all of them, and
 // appendOrder.mu is held across Node.Append. Objects that hold channels belong to one link or
 // session and are never shared through a process-wide pool, so that a bubble of

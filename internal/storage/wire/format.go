@@ -24,7 +24,9 @@ import (
 //	 32     4  length of the extension: the first bytes of the body, which a
 //	           receiver that does not know them skips. Reserved for a W3C
 //	           traceparent (55 bytes); 0 for now
-//	 36     8  0
+//	 36     2  stripes: a bit for each that carries a piece of the payload, or
+//	           of the answer's payload
+//	 38     6  0
 //	 44     4  CRC32C of bytes 0 to 43
 //	 48        body, then payload
 //
@@ -32,9 +34,11 @@ import (
 //
 //	 0     1  lowest version that the client speaks
 //	 1     1  highest version
-//	 2     6  0
+//	 2     1  0, or 1 + the number of the stripe that this connection is to be
+//	 3     5  0
 //	 8    16  cluster
 //	24    16  process that calls
+//	40    16  optional: a random name of the connection, which its stripes repeat
 //
 // Its answer:
 //
@@ -42,12 +46,19 @@ import (
 //	 2     2  length of the error's text
 //	 4     1  version to use from now on
 //	 5     1  features: bit 0 = takes EXPECT and PART. Others 0, and ignored
-//	 6     2  0
+//	 6     1  stripes that the connection may have, at most 16; 0 up to 0.4.0
+//	 7     1  0
 //	 8     4  bytes that the client may have outstanding
 //	12     4  requests that the client may have outstanding
 //	16    16  cluster
 //	32    16  process that answers
 //	48        text
+//
+// A stripe is a further connection that carries only pieces, in the order of
+// their frames. A piece has the type, id and payload CRC of its frame, and no
+// body. The first block of an APPEND follows its body, and the rest comes in
+// pieces from the named stripes in turn, lowest first. Any other payload is one
+// piece on the lowest named stripe.
 //
 // EXPECT (type 30) is an APPEND of count blocks that come in frames of PART
 // (type 31, id 0), on any connection. When all have come, the server sends an
@@ -203,6 +214,7 @@ type header struct {
 	ext     int
 	bodyCRC uint32
 	dataCRC uint32
+	stripes stripeMask
 }
 
 // encodeHeader writes h into p, which has headerSize bytes.
@@ -224,6 +236,7 @@ func encodeHeader(p []byte, h *header) {
 	le.PutUint32(p[24:], h.bodyCRC)
 	le.PutUint32(p[28:], h.dataCRC)
 	le.PutUint32(p[32:], uint32(h.ext))
+	le.PutUint16(p[36:], uint16(h.stripes))
 	le.PutUint32(p[44:], checksum(p[:44]))
 }
 
@@ -241,12 +254,13 @@ func decodeHeader(p []byte) (header, error) {
 		return header{}, fmt.Errorf("parse frame: version %d, this program knows %d: %w", p[4], version, atoll.ErrVersion)
 	}
 	flags := le.Uint16(p[6:])
-	if flags&^flagSum != 0 || le.Uint64(p[36:]) != 0 {
+	if flags&^flagSum != 0 || le.Uint64(p[36:])>>16 != 0 {
 		return header{}, fmt.Errorf("parse frame: unknown flags %04x: %w", flags, atoll.ErrVersion)
 	}
 	h := header{
 		method: method(p[5] &^ answer), reply: p[5]&answer != 0, sum: flags&flagSum != 0,
 		version: p[4], id: le.Uint64(p[8:]), bodyCRC: le.Uint32(p[24:]), dataCRC: le.Uint32(p[28:]),
+		stripes: stripeMask(le.Uint16(p[36:])),
 	}
 	body, payload, ext := le.Uint32(p[16:]), le.Uint32(p[20:]), le.Uint32(p[32:])
 	if body > maxBody || payload > maxPayload || ext > maxExt || ext > body {
@@ -264,11 +278,21 @@ type hello struct {
 	min, max uint8
 	cluster  atoll.UUID
 	process  atoll.UUID
+	stripe   int        // It is 1 + the index of a stripe, or 0.
+	name     atoll.UUID // It is zero for a connection that will have no stripes.
+}
+
+func (h *hello) size() int {
+	if h.name.IsZero() {
+		return helloSize
+	}
+	return helloSize + len(h.name)
 }
 
 func (h *hello) encode(p []byte) {
 	clear(p[:helloSize])
-	p[0], p[1] = h.min, h.max
+	p[0], p[1], p[2] = h.min, h.max, byte(h.stripe)
+	copy(p[helloSize:h.size()], h.name[:])
 	copy(p[8:], h.cluster[:])
 	copy(p[24:], h.process[:])
 }
@@ -277,7 +301,10 @@ func (h *hello) decode(p []byte) error {
 	if len(p) < helloSize {
 		return shortBody(mHello, len(p))
 	}
-	h.min, h.max = p[0], p[1]
+	h.min, h.max, h.stripe = p[0], p[1], int(p[2])
+	if len(p) >= helloSize+len(h.name) {
+		copy(h.name[:], p[helloSize:])
+	}
 	copy(h.cluster[:], p[8:])
 	copy(h.process[:], p[24:])
 	return nil
@@ -288,6 +315,7 @@ type welcome struct {
 	err      error
 	version  uint8
 	features uint8
+	stripes  int
 	window   int // bytes
 	requests int
 	cluster  atoll.UUID
@@ -300,7 +328,7 @@ func (w *welcome) encode(p []byte) {
 	clear(p[:helloReplySize])
 	le.PutUint16(p[0:], codeOf(w.err))
 	le.PutUint16(p[2:], uint16(copy(p[helloReplySize:], errorText(w.err))))
-	p[4], p[5] = w.version, w.features
+	p[4], p[5], p[6] = w.version, w.features, byte(w.stripes)
 	le.PutUint32(p[8:], uint32(w.window))
 	le.PutUint32(p[12:], uint32(w.requests))
 	copy(p[16:], w.cluster[:])
@@ -316,7 +344,7 @@ func (w *welcome) decode(p []byte) error {
 		return shortBody(mHello, len(p))
 	}
 	w.err = errorOf(le.Uint16(p), string(p[helloReplySize:helloReplySize+text]))
-	w.version, w.features = p[4], p[5]
+	w.version, w.features, w.stripes = p[4], p[5], int(p[6])
 	w.window, w.requests = int(le.Uint32(p[8:])), int(le.Uint32(p[12:]))
 	copy(w.cluster[:], p[16:])
 	copy(w.process[:], p[32:])

@@ -73,6 +73,13 @@ func golden() (names []string, frames map[string][]byte) {
 	pending := make([]byte, receiptSize)
 	encodeReceipt(pending, receipt{spread: 7, flags: receiptPending})
 	frame("receipt", mPart, true, pending, nil)
+	h.stripe, h.name, w.stripes = 3, uuid(0x4E), 8
+	hb = make([]byte, h.size())
+	h.encode(hb)
+	w.encode(wb)
+	frame("stripehello", mHello, false, hb, nil)
+	frame("stripewelcome", mHello, true, wb, nil)
+	add("stripedread", frameOf(header{method: mRead, id: 7, stripes: 1 << 9}, ask(mRead, request{block: 5, count: 64}), nil))
 	return names, frames
 }
 

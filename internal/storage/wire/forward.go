@@ -50,6 +50,7 @@ func (s *Server) forward(next *Client, p part, buf *host.Buffer, sum uint32) (re
 	if !s.forwarding.take(size) {
 		return true
 	}
+	h := header{method: mPart, sum: true, payload: size, dataCRC: sum, stripes: conn.chooseStripes(mPart, size)}
 	frame := conn.out.begin(p.size())
 	if frame == nil {
 		s.forwarding.release(size)
@@ -57,7 +58,7 @@ func (s *Server) forward(next *Client, p part, buf *host.Buffer, sum uint32) (re
 	}
 	p.encode(frame[headerSize:])
 	buf.Retain()
-	conn.out.commitItem(frame, &header{method: mPart, sum: true, payload: size, dataCRC: sum}, item{buf: buf, held: s.forwarding})
+	conn.out.commitItem(frame, &h, item{buf: buf, held: s.forwarding})
 	conn.out.signal()
 	return false
 }

@@ -48,6 +48,8 @@ type linkOptions struct {
 	process atoll.UUID
 	log     *slog.Logger
 	metrics *Metrics
+
+	stripes, stripeBytes, stripeRate int
 }
 
 // link is the client's end for one address. It has at most one connection,
@@ -79,6 +81,9 @@ func newLink(o linkOptions) *link {
 	o.log = o.log.With("addr", o.addr)
 	if strings.HasPrefix(o.addr, "unix:") {
 		o.tls = nil
+	}
+	if onLoopback(o.addr) {
+		o.stripeRate = 0
 	}
 	l := &link{o: o, bulk: semaphore.NewWeighted(bulkWindow)}
 	l.ctx, l.stop = context.WithCancel(context.Background())

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"crypto/tls"
 	"log/slog"
 	"sync"
@@ -18,6 +19,10 @@ type PeersOptions struct {
 	Conns   int        // connections per address; 0 = 1
 	Log     *slog.Logger
 	Metrics *Metrics
+
+	Stripes     int // Each connection opens up to this many stripes once it carries large payloads (L10).
+	StripeBytes int // A payload of this many bytes, in whole blocks, is large. The default is 64 KiB.
+	StripeRate  int // Stripes are used from so many bytes a second, or always if it is negative. The default is 160 MiB/s.
 }
 
 // Peers shares connections among the clients of many nodes: all that live behind
@@ -68,6 +73,8 @@ func (p *Peers) newLink(addr string) *link {
 	l := newLink(linkOptions{
 		net: p.o.Net, addr: addr, tls: p.o.TLS, cluster: p.o.Cluster, process: p.o.Process,
 		log: p.o.Log, metrics: p.o.Metrics,
+		stripes: min(p.o.Stripes, maxStripes), stripeBytes: cmp.Or(p.o.StripeBytes, defaultStripeBytes),
+		stripeRate: cmp.Or(p.o.StripeRate, defaultStripeRate),
 	})
 	if p.mu.closed {
 		l.close()

@@ -51,6 +51,9 @@ func (c *conn) receiveOne() error {
 	if h.method == mPing && len(body) >= offerSize {
 		c.link.offered.Store(int64(le.Uint32(body)))
 	}
+	if h.stripes != 0 {
+		return c.receiveStriped(&h, body)
+	}
 	k := c.claim(&h)
 	if k == nil {
 		_, err = c.br.Discard(h.payload)
@@ -64,12 +67,46 @@ func (c *conn) receiveOne() error {
 	return c.receiveResult(k, &h, body)
 }
 
+// receiveStriped takes an answer whose payload is on a stripe. It claims the call only when it has the payload, so that
+// a caller who gives up never waits for a stripe.
+func (c *conn) receiveStriped(h *header, body []byte) error {
+	if h.payload == 0 {
+		return fmt.Errorf("answer to %v names stripes, but has no payload: %w", h.method, atoll.ErrCorrupt)
+	}
+	if err := c.stripes.check(h); err != nil {
+		return err
+	}
+	buf, err := c.stripes.takeWhole(h)
+	if err != nil {
+		return err
+	}
+	k := c.claim(h)
+	if k == nil {
+		buf.Release()
+		return nil
+	}
+	fatal := k.res.decode(h.method, body)
+	if k.method == mRead && len(k.dst) != h.payload {
+		fatal = fmt.Errorf("%d bytes for a read of %d: %w", h.payload, len(k.dst), atoll.ErrCorrupt)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k.buf, k.err = buf, k.res.err
+	if fatal != nil {
+		k.err = c.unreachable(fatal)
+	}
+	c.finishLocked(k)
+	return fatal
+}
+
 // frameReader reads frames at either end of a connection. It leaves their payloads in br.
 type frameReader struct {
 	br   *bufio.Reader
 	hdr  [headerSize]byte
 	body []byte
 }
+
+func newFrameReader(r io.Reader) *frameReader { return &frameReader{br: bufio.NewReader(r)} }
 
 // frame reads a header and a body, which is valid until the next frame.
 func (r *frameReader) frame() (header, []byte, error) {
@@ -82,6 +119,22 @@ func (r *frameReader) frame() (header, []byte, error) {
 	}
 	r.body, err = readBody(r.br, &h, r.body)
 	return h, r.body[min(h.ext, len(r.body)):], err
+}
+
+// readPayload reads and checks a payload that follows its body.
+func (r *frameReader) readPayload(h *header) (*host.Buffer, error) {
+	buf := host.Alloc(h.payload)
+	_, err := io.ReadFull(r.br, buf.Bytes())
+	if err == nil && h.sum {
+		if sum := checksum(buf.Bytes()); sum != h.dataCRC {
+			err = fmt.Errorf("payload of %v has checksum %08x, sent %08x: %w", h.method, sum, h.dataCRC, atoll.ErrCorrupt)
+		}
+	}
+	if err != nil {
+		buf.Release()
+		return nil, err
+	}
+	return buf, nil
 }
 
 // readBody reads and checks the body of a frame into p, which is grown if
@@ -213,8 +266,7 @@ func (r *patient) Read(p []byte) (int, error) {
 	for {
 		n, err := r.conn.Read(p)
 		if n > 0 {
-			r.c.progress.Add(1)
-			r.c.link.o.metrics.got(n)
+			r.c.heard(n)
 			return n, nil
 		}
 		if err == nil {

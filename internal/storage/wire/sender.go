@@ -19,6 +19,8 @@ type sender struct {
 	vectored bool // conn takes many slices in one system call
 	metrics  *Metrics
 	wake     chan struct{} // has room for one; a token means "look"
+	stripes  *stripes      // They take the payloads of frames that name them.
+	meter    *meter        // It counts what is written, and may be nil.
 
 	mu struct {
 		sync.Mutex // guards the fields below
@@ -87,14 +89,17 @@ func (s *sender) commit(p []byte, h *header, vec *host.Vec, buf *host.Buffer, co
 
 // commitItem is commit for a payload that may begin inside its Vec.
 func (s *sender) commitItem(p []byte, h *header, it item) {
-	it.ctl, it.size = len(p), h.payload
+	if h.inline() < h.payload {
+		it = s.stripes.send(h, it)
+	}
+	it.ctl, it.size = len(p), h.inline()
 	h.body = len(p) - headerSize
 	if h.body > 0 {
 		h.bodyCRC = checksum(p[headerSize:])
 	}
 	encodeHeader(p, h)
 	s.mu.items = append(s.mu.items, it)
-	s.mu.payload += h.payload
+	s.mu.payload += it.size
 	s.mu.Unlock()
 }
 
@@ -168,6 +173,7 @@ func (s *sender) write() (cost int, err error) {
 	if s.vectored {
 		s.rest = s.slices
 		_, err = s.rest.WriteTo(s.conn)
+		s.meter.add(n)
 	} else {
 		err = s.writeGathered()
 	}
@@ -214,6 +220,7 @@ func (s *sender) writeGathered() error {
 	}
 	g := s.gather[:0]
 	for _, p := range s.slices {
+		s.meter.add(len(p))
 		if len(g)+len(p) > gatherSize && len(g) > 0 {
 			if _, err := s.conn.Write(g); err != nil {
 				return err

@@ -36,6 +36,7 @@ type ServerOptions struct {
 	Requests int           // requests outstanding per connection; 0 = 1024
 	Workers  int           // requests other than appends that run at once per connection; 0 = 32
 	Conns    int           // connections; 0 = 1024
+	Stripes  int           // stripes per connection (L10); all together are at most Conns
 	Hello    time.Duration // how long a new connection has to identify itself; 0 = 5 s
 	Idle     time.Duration // after which a silent connection is closed; 0 = 30 s
 	Stall    time.Duration // how long a peer may take nothing of what is sent; 0 = 10 s
@@ -60,6 +61,7 @@ func (o *ServerOptions) setDefaults() {
 	number(&o.Requests, 1024)
 	number(&o.Workers, 32)
 	number(&o.Conns, 1024)
+	o.Stripes = min(max(o.Stripes, 0), maxStripes)
 	span(&o.Hello, 5*time.Second)
 	span(&o.Idle, 30*time.Second)
 	span(&o.Stall, 10*time.Second)
@@ -86,10 +88,12 @@ type Server struct {
 
 	requests *budget.Part // It counts what the sessions had outstanding when the watcher last looked.
 	busy     atomic.Int64 // This many sessions have had large requests lately.
+	stripes  atomic.Int64 // This many stripes are open.
 
 	mu struct {
 		sync.Mutex // guards the fields below
 		sessions   map[*session]struct{}
+		named      map[atoll.UUID]*session
 		closed     bool
 	}
 }
@@ -99,6 +103,7 @@ func Serve(o ServerOptions) *Server {
 	o.setDefaults()
 	s := &Server{o: o, done: make(chan struct{})}
 	s.mu.sessions = make(map[*session]struct{})
+	s.mu.named = make(map[atoll.UUID]*session)
 	s.forwarding, s.batches.unexpected = divideMemory(o.Memory)
 	s.requests = o.RequestMemory.Join(nil)
 	s.wg.Go(s.accept)

@@ -44,6 +44,9 @@ type session struct {
 	draining atomic.Bool
 	ended    atomic.Bool // no more jobs come
 
+	name    atoll.UUID // The client has chosen it, for its stripes to repeat.
+	stripes *stripes
+
 	offer     offer
 	order     appendOrder
 	hasParts  atomic.Bool // A part has begun since the last ping.
@@ -67,6 +70,7 @@ type job struct {
 	node   Node
 	buf    *host.Buffer // payload of the request
 	cost   int
+	stripe stripeMask // The answer's payload goes there.
 }
 
 func newSession(s *Server, raw net.Conn) *session {
@@ -82,15 +86,25 @@ func newSession(s *Server, raw net.Conn) *session {
 	c.out.wake = make(chan struct{}, 1)
 	c.out.metrics = s.o.Metrics
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.stripes = newStripes(c.ctx, stripeOwner{
+		metrics: s.o.Metrics, stall: s.o.Stall, heard: c.hear, written: c.unreserve, broken: func(error) { c.kill() },
+	})
+	c.out.stripes = c.stripes
 	return c
 }
 
 // run serves the connection until it ends.
 func (c *session) run() {
 	defer c.cancel()
-	defer c.raw.Close()
 	log := c.srv.o.Log.With("peer", c.raw.RemoteAddr().String())
-	if err := c.hello(); err != nil {
+	joined, err := c.hello()
+	if joined && err == nil {
+		return
+	}
+	defer c.raw.Close()
+	defer c.stripes.close()
+	defer c.srv.forgetName(c)
+	if err != nil {
 		c.srv.o.Metrics.denied()
 		log.Warn("connection refused", "err", err)
 		return
@@ -98,7 +112,7 @@ func (c *session) run() {
 	closed := c.srv.o.Metrics.opened(true)
 	var writer sync.WaitGroup
 	writer.Go(c.write)
-	err := c.receive()
+	err = c.receive()
 	if !c.draining.Load() {
 		c.kill()
 	}
@@ -144,45 +158,38 @@ func (c *session) check(now time.Time) {
 	}
 }
 
-// counted reads for the session and counts the bytes.
-type counted struct {
-	c    *session
-	conn net.Conn
+// hear counts bytes from the client.
+func (c *session) hear(bytes int) {
+	c.heard.Add(int64(bytes))
+	c.srv.o.Metrics.got(bytes)
 }
 
-func (r counted) Read(p []byte) (int, error) {
-	n, err := r.conn.Read(p)
-	r.c.heard.Add(int64(n))
-	r.c.srv.o.Metrics.got(n)
-	return n, err
-}
-
-// hello does the handshake (L1).
-func (c *session) hello() error {
+// hello does the handshake (L1). It reports whether the connection has joined another session as a stripe.
+func (c *session) hello() (joined bool, err error) {
 	o := &c.srv.o
 	c.raw.SetDeadline(time.Now().Add(o.Hello))
 	stream := c.raw
 	if o.TLS != nil {
 		t := tls.Server(host.Batch(c.raw), o.TLS)
 		if err := t.HandshakeContext(c.ctx); err != nil {
-			return err
+			return false, err
 		}
 		stream = t
 	}
 	c.out.start(stream)
-	c.br = bufio.NewReaderSize(counted{c, stream}, readBuffer)
+	c.br = bufio.NewReaderSize(heardReader{stream, c.hear}, readBuffer)
 	h, body, err := c.frame()
 	if err != nil {
-		return err
+		return false, err
 	}
 	var m hello
 	if h.method != mHello || h.reply {
-		return fmt.Errorf("first frame is %v: %w", h.method, atoll.ErrCorrupt)
+		return false, fmt.Errorf("first frame is %v: %w", h.method, atoll.ErrCorrupt)
 	}
 	if err := m.decode(body); err != nil {
-		return err
+		return false, err
 	}
-	w := welcome{version: version, window: o.Window, requests: o.Requests, cluster: o.Cluster, process: o.Process}
+	w := welcome{version: version, window: o.Window, requests: o.Requests, stripes: o.Stripes, cluster: o.Cluster, process: o.Process}
 	if o.Forward != nil {
 		w.features = featureChains
 	}
@@ -191,12 +198,16 @@ func (c *session) hello() error {
 		w.err = fmt.Errorf("this is cluster %v, not %v: %w", o.Cluster, m.cluster, atoll.ErrIdentity)
 	case m.min > version || m.max < version:
 		w.err = fmt.Errorf("protocol %d is spoken here, not %d to %d: %w", version, m.min, m.max, atoll.ErrVersion)
+	case m.stripe > 0:
+		w.err = c.srv.join(&m, c.raw, stream)
+	default:
+		c.srv.noteName(c, m.name)
 	}
 	frame := make([]byte, headerSize+w.size())
 	w.encode(frame[headerSize:])
 	encodeHeader(frame, &header{method: mHello, reply: true, body: len(frame) - headerSize, bodyCRC: checksum(frame[headerSize:])})
 	if _, err := stream.Write(frame); err != nil {
-		return err
+		return false, err
 	}
 	if w.err == nil {
 		c.raw.SetDeadline(time.Time{})
@@ -204,7 +215,7 @@ func (c *session) hello() error {
 			c.raw.SetReadDeadline(time.Unix(1, 0))
 		}
 	}
-	return w.err
+	return m.stripe > 0, w.err
 }
 
 // receive starts requests until the connection ends, which is always an error.
@@ -217,6 +228,9 @@ func (c *session) receive() error {
 		unannounced := c.srv.o.Forward == nil && (h.method == mExpect || h.method == mPart)
 		if h.reply || h.method == mHello || unannounced {
 			return fmt.Errorf("%v out of place: %w", h.method, atoll.ErrCorrupt)
+		}
+		if err := c.stripes.check(&h); err != nil {
+			return err
 		}
 		switch h.method {
 		case mPing:
@@ -250,7 +264,7 @@ func (c *session) request(h *header, body []byte) error {
 	if err := j.req.decode(h.method, body); err != nil {
 		return err
 	}
-	j.method, j.id, j.start = h.method, h.id, time.Now()
+	j.method, j.id, j.stripe, j.start = h.method, h.id, h.stripes, time.Now()
 	refused := c.prepare(j, h)
 	j.cost = minCost + h.payload + answerRoom(j)
 	if err := c.reserve(j.cost); err != nil {
@@ -259,8 +273,8 @@ func (c *session) request(h *header, body []byte) error {
 	if j.cost > smallRequest {
 		c.noteLarge()
 	}
-	if refused == nil && h.method == mAppend {
-		return c.append(j, h)
+	if h.method == mAppend {
+		return c.append(j, h, refused)
 	}
 	if refused == nil && h.method == mExpect {
 		c.startAppend(j, nil)
@@ -273,13 +287,17 @@ func (c *session) request(h *header, body []byte) error {
 		}
 	}
 	if refused != nil {
-		j.res = response{err: refused}
-		c.answer(j, nil)
-		c.out.signal()
+		c.refuse(j, refused)
 		return nil
 	}
 	c.start(j)
 	return nil
+}
+
+func (c *session) refuse(j *job, err error) {
+	j.res = response{err: err}
+	c.answer(j, nil)
+	c.out.signal()
 }
 
 // job returns a job that is not in use, waiting for one if all are.
@@ -376,10 +394,10 @@ func (c *session) prepare(j *job, h *header) error {
 	return nil
 }
 
-// append reads a batch into aligned memory and gives it to the node.
-func (c *session) append(j *job, h *header) error {
+// append reads a batch into aligned memory and gives it to the node, unless it is refused.
+func (c *session) append(j *job, h *header, refused error) error {
 	vec := host.NewVec()
-	for left := h.payload; left > 0; {
+	for left := h.inline(); left > 0; {
 		n := atoll.BlockSize // the header block, apart
 		if left < h.payload {
 			n = left
@@ -393,6 +411,15 @@ func (c *session) append(j *job, h *header) error {
 			return err
 		}
 		left -= n
+	}
+	if err := c.stripes.takeRest(h, vec); err != nil {
+		vec.Release()
+		return err
+	}
+	if refused != nil {
+		vec.Release()
+		c.refuse(j, refused)
+		return nil
 	}
 	c.startAppend(j, vec)
 	return nil
@@ -411,17 +438,16 @@ func (c *session) startAppend(j *job, vec *host.Vec) {
 }
 
 // payload reads and checks the payload of a request.
-func (c *session) payload(j *job, h *header) error {
-	j.buf = host.Alloc(h.payload)
-	if _, err := io.ReadFull(c.br, j.buf.Bytes()); err != nil {
-		c.drop(j)
-		return err
+func (c *session) payload(j *job, h *header) (err error) {
+	if h.stripes != 0 {
+		j.buf, err = c.stripes.takeWhole(h)
+	} else {
+		j.buf, err = c.readPayload(h)
 	}
-	if sum := checksum(j.buf.Bytes()); h.sum && sum != h.dataCRC {
+	if err != nil {
 		c.drop(j)
-		return fmt.Errorf("payload of %v has checksum %08x, sent %08x: %w", h.method, sum, h.dataCRC, atoll.ErrCorrupt)
 	}
-	return nil
+	return err
 }
 
 // drop forgets what a job holds.
@@ -440,7 +466,7 @@ func (c *session) answer(j *job, buf *host.Buffer) {
 		buf = nil
 	}
 	if buf != nil {
-		h.payload, h.sum, h.dataCRC = len(buf.Bytes()), true, checksum(buf.Bytes())
+		h.payload, h.sum, h.dataCRC, h.stripes = len(buf.Bytes()), true, checksum(buf.Bytes()), j.stripe
 	}
 	if p := c.out.begin(r.size(j.method)); p != nil {
 		r.encode(j.method, p[headerSize:])

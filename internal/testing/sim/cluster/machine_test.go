@@ -89,6 +89,9 @@ func (m *machine) boot() {
 		Net: p, NewPoller: p.newPoller, Disks: mounts{p}, Store: &watchedStore{KV: w.etcd.Client(p.name), machine: m}, Hostname: m.name, PID: pid,
 		CheckpointBytes: w.plan.checkpointBytes, ManifestAfter: w.plan.manifestAfter, ObserveCipher: w.keyStreams.Observe, Kernel: p,
 		ChainBlocks:    w.plan.chainBlocks,
+		Stripes:        w.plan.stripes,
+		StripeBytes:    w.plan.stripeBytes,
+		StripeRate:     w.plan.stripeRate,
 		MinReplicaRead: w.plan.minReplicaRead,
 		WallClock:      m.wallClock,
 	}, MountHolder: noHolderProcess})

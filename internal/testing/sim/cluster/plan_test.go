@@ -36,6 +36,9 @@ type plan struct {
 	manifestAfter   int
 	chainBlocks     int
 	minReplicaRead  int
+	stripes         int
+	stripeBytes     int
+	stripeRate      int
 }
 
 const keyFile = workDir + "/cluster.key"
@@ -47,6 +50,8 @@ func (w *world) drawPlan() {
 		etcdDelay: w.between(time.Millisecond/2, 10*time.Millisecond), checkpointBytes: pick[int64](w, 256<<10, 2<<20, 1<<30),
 		manifestAfter: []int{4, 8, 32}[w.seed%3], chainBlocks: []int{64, 2, 8, 2}[w.seed%4], flapping: w.seed%4 >= 2,
 		minReplicaRead: []int{locate.MinBytes, 1, 1, 8 << 10}[w.seed%4],
+		stripes:        []int{-1, 3, -1, 2, 8}[w.seed%5],
+		stripeBytes:    []int{4, 64, 4, 4, 8, 4, 16}[w.seed%7] << 10, stripeRate: []int{-1, -1, 16 << 10}[w.seed%3],
 	}
 	if w.oneIn(5) {
 		w.plan.longestFault = pick(w, 15*time.Minute, 15*time.Minute, 15*time.Minute, 3*time.Hour)
@@ -60,7 +65,8 @@ func (w *world) drawPlan() {
 	w.net.SetBandwidth(mbits * 1e6 / 8)
 	w.logf("links of %d Mbit/s, etcd within %v, checkpoints after %d bytes, manifests after %d segments, chains from %d blocks",
 		mbits, w.plan.etcdDelay, w.plan.checkpointBytes, w.plan.manifestAfter, w.plan.chainBlocks)
-	w.logf("replica reads from %d bytes", w.plan.minReplicaRead)
+	w.logf("replica reads from %d bytes, %d stripes from %d bytes and %d bytes a second",
+		w.plan.minReplicaRead, max(w.plan.stripes, 0), w.plan.stripeBytes, max(w.plan.stripeRate, 0))
 }
 
 // drawSettings returns the flags of all servers. Most seeds shorten the long waits, which cost real time too.
