@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/lend"
 )
 
 const (
@@ -194,14 +195,24 @@ func (c *conn) readWhole(r *request) {
 func (c *conn) readPieces(r *request) {
 	off := int64(r.off)
 	for rest := int(r.n); rest > 0; {
-		p := r.alloc(rest)
-		if err := c.dev.Read(c.ctx, p, off); err != nil {
+		p, err := c.readPiece(r, off, min(rest, maxPiece))
+		if err != nil {
 			c.failWith(r, err, uint64(off))
 			return
 		}
 		r.out = append(r.out, p)
 		rest, off = rest-len(p), off+int64(len(p))
 	}
+}
+
+// readPiece reads n bytes into a further buffer of r, which it lends to the disks.
+func (c *conn) readPiece(r *request, off int64, n int) ([]byte, error) {
+	buf, err := lend.Fill(c.ctx, n, func(ctx context.Context, p []byte) error { return c.dev.Read(ctx, p, off) })
+	if err != nil {
+		return nil, err
+	}
+	r.bufs = append(r.bufs, buf)
+	return buf.Bytes(), nil
 }
 
 // readRuns reads into one chunk for each run (or piece of one).
@@ -237,8 +248,8 @@ func (c *conn) readChunk(r *request, off, n, end int64, hole bool) (int64, error
 		r.head(from)
 		return n, nil
 	}
-	p := r.alloc(int(n))
-	if err := c.dev.Read(c.ctx, p, off); err != nil {
+	p, err := c.readPiece(r, off, int(n))
+	if err != nil {
 		return 0, err
 	}
 	r.heads = appendChunk(r.heads, flags, chunkData, r.cookie, 8+int(n))

@@ -15,6 +15,8 @@ type load struct {
 
 	usual atomic.Int64 // usual is like average, but of whole reads that succeeded.
 	heard atomic.Int64 // The node's silence began at this time. Reads that were given up do not end it.
+
+	overtaken atomic.Int64 // So many reads under way have forfeited their loans. The second tries should go elsewhere.
 }
 
 // Bounds of what a node may take for a read.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/base/atoll"
 	"github.com/atollstore/atoll/internal/base/host"
+	"github.com/atollstore/atoll/internal/base/lend"
 	"github.com/atollstore/atoll/internal/storage/segment"
 )
 
@@ -42,7 +43,7 @@ func (n *Nodes) ReadSums(ctx context.Context, seg atoll.SegmentID, block atoll.B
 		}
 		skip = 1
 	}
-	return n.readAny(ctx, order[skip:count], seg, block, dst, sums, first, len(members)-count)
+	return n.readAny(ctx, order[skip:count], lend.Of(ctx, dst), seg, block, dst, sums, first, len(members)-count)
 }
 
 // readsInline reports whether the caller's goroutine reads from p, which needs no timer and no copy. Nothing
@@ -80,6 +81,9 @@ func (n *Nodes) order(seg atoll.SegmentID, members []atoll.NodeID, list *[atoll.
 			key += int64(remoteCost)
 		} else if p.load.preferred(n.epoch) {
 			key -= int64(time.Minute)
+		}
+		if p.load.overtaken.Load() > 0 {
+			key += int64(2 * time.Minute)
 		}
 		if n.leaseLost(p) {
 			key += int64(time.Hour)
@@ -121,6 +125,9 @@ func (n *Nodes) readFrom(ctx context.Context, p *peer, seg atoll.SegmentID, bloc
 
 // readPeer reads from a shard, or from a replica if shape is zero. It records the node's load and has damage repaired.
 func (n *Nodes) readPeer(ctx context.Context, p *peer, seg atoll.SegmentID, shape segment.Shape, block atoll.BlockNo, dst []byte, sums []uint32) error {
+	if lend.Forfeited(ctx) {
+		return errForfeited
+	}
 	began := p.load.begin(n.epoch)
 	var err error
 	if sums != nil && p.sums != nil {
@@ -142,16 +149,35 @@ func (n *Nodes) readPeer(ctx context.Context, p *peer, seg atoll.SegmentID, shap
 
 // answer is what one copy said to a watched read.
 type answer struct {
-	buf  *host.Buffer // nil after an error
+	buf  *host.Buffer // nil after an error, or a read in place
 	sums []uint32
 	err  error
 	from *peer
 }
 
 // readAny asks the copies in order, the next one when the last has failed or is
-// late. Each reads into memory of its own, since a late one goes on writing
-// after the read has returned; reads that lost are waited for by Close only.
-func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID, block atoll.BlockNo, dst []byte, sums []uint32, first error, unknown int) error {
+// late. The first may read in place. Each other reads into memory of its own,
+// since a late one goes on writing after the read has returned; reads that lost
+// are waited for by Close only.
+func (n *Nodes) readAny(ctx context.Context, peers []*peer, lent *lend.Loan, seg atoll.SegmentID, block atoll.BlockNo, dst []byte, sums []uint32, first error, unknown int) error {
+	var direct *inPlace
+	if len(peers) > 0 {
+		direct = n.newInPlace(peers[0], lent, len(dst))
+	}
+	a := n.race(ctx, peers, direct, seg, block, dst, len(sums), first, unknown)
+	defer a.buf.Release()
+	if !n.reclaim(direct, len(dst)) {
+		return fmt.Errorf("read segment %v block %d: %w", seg, block, errForfeited)
+	}
+	if a.buf != nil {
+		copy(dst, a.buf.Bytes())
+	}
+	copy(sums, a.sums)
+	return a.err
+}
+
+// race returns the first good answer, or an error. It cancels the other reads.
+func (n *Nodes) race(ctx context.Context, peers []*peer, direct *inPlace, seg atoll.SegmentID, block atoll.BlockNo, dst []byte, sumCount int, first error, unknown int) answer {
 	var tally readTally
 	tally.unreachable = unknown
 	if first != nil {
@@ -169,12 +195,16 @@ func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID,
 		asked++
 		awaited = append(awaited, p)
 		timer.Reset(p.load.hedge(len(dst)))
-		n.wg.Go(func() { answers <- n.readOwn(ctx, p, seg, block, len(dst), len(sums)) })
+		if asked == 1 && direct != nil {
+			n.wg.Go(func() { answers <- n.readInPlace(ctx, direct, seg, block, dst, sumCount) })
+		} else {
+			n.wg.Go(func() { answers <- n.readOwn(ctx, p, seg, block, len(dst), sumCount) })
+		}
 	}
 	for {
 		if len(awaited) == 0 {
 			if asked == len(peers) {
-				return tally.err(seg, block)
+				return answer{err: tally.err(seg, block)}
 			}
 			ask()
 		}
@@ -182,13 +212,10 @@ func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID,
 		case a := <-answers:
 			awaited = slices.DeleteFunc(awaited, func(p *peer) bool { return p == a.from })
 			if a.err == nil {
-				copy(dst, a.buf.Bytes())
-				copy(sums, a.sums)
-				a.buf.Release()
 				if tally.last != nil && n.metrics != nil {
 					n.metrics.failovers.Inc()
 				}
-				return nil
+				return a
 			}
 			tally.note(a.err)
 		case <-timer.C:
@@ -196,11 +223,13 @@ func (n *Nodes) readAny(ctx context.Context, peers []*peer, seg atoll.SegmentID,
 			stuck := n.countWorking(awaited, len(dst)) == 0
 			if asked < len(peers) && n.mayHedge(len(dst), stuck) {
 				ask()
+			} else if stuck && direct.lentOut() {
+				direct.loan.Forfeit() // The owner starts over now, and not after a whole timeout.
 			} else if n.readExpired(began, awaited) {
-				return fmt.Errorf("read segment %v block %d: %w", seg, block, atoll.ErrTimeout)
+				return answer{err: fmt.Errorf("read segment %v block %d: %w", seg, block, atoll.ErrTimeout)}
 			}
 		case <-ctx.Done():
-			return fmt.Errorf("read segment %v block %d: %w: %w", seg, block, atoll.ErrTimeout, ctx.Err())
+			return answer{err: fmt.Errorf("read segment %v block %d: %w: %w", seg, block, atoll.ErrTimeout, ctx.Err())}
 		}
 	}
 }

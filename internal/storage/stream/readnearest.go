@@ -26,7 +26,8 @@ func (n *Nodes) ReadNearest(ctx context.Context, seg atoll.SegmentID, block atol
 		peers[0] = first
 	}
 	n.hedges.earn(len(dst))
-	return n.readAny(ctx, peers, seg, block, dst, sums, nil, len(members)-len(peers))
+	// It takes no loan, because a read that forfeits one drives the others from its disk.
+	return n.readAny(ctx, peers, nil, seg, block, dst, sums, nil, len(members)-len(peers))
 }
 
 // unresponsive reports whether a read of so many bytes would probably hang. At a local disk it would keep its buffer.

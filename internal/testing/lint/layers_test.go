@@ -61,6 +61,7 @@ var layers = map[string]int{
 	"internal/catalog/kv":    2,
 	"internal/formats/lua":   2,
 	"internal/base/pki":      2,
+	"internal/base/lend":     2,
 	"internal/base/mux":      2,
 	"internal/base/qos":      2,
 	"internal/formats/value": 2,
