@@ -66,9 +66,10 @@ func (c linkedConn) Read(p []byte) (int, error) {
 	if lag == 0 {
 		return c.Conn.Read(p)
 	}
-	n, err := c.Conn.Read(p[:min(len(p), 64<<10)])
+	arrived := make([]byte, min(len(p), 64<<10))
+	n, err := c.Conn.Read(arrived)
 	time.Sleep(lag)
-	return n, err
+	return copy(p, arrived[:n]), err
 }
 
 func (c linkedConn) Write(p []byte) (int, error) {

@@ -110,11 +110,20 @@ func openStripes(t *testing.T) *stripedRig {
 	return r
 }
 
+// numbered returns blocks that begin with their numbers, since a pattern alone repeats itself.
+func numbered(first, blocks int) []byte {
+	p := pattern(0, blocks)
+	for i := range blocks {
+		le.PutUint32(p[i*atoll.BlockSize:], uint32(first+i))
+	}
+	return p
+}
+
 // append starts batches of so many blocks together, and returns their errors.
 func (r *stripedRig) append(sizes ...int) (err error) {
 	done := make(chan *Append, len(sizes))
 	for _, blocks := range sizes {
-		vec := vecOf(pattern(int(r.end), blocks))
+		vec := vecOf(numbered(int(r.end), blocks))
 		r.client.Append(&Append{Seg: seg1, Epoch: 1, Offset: r.end, Vec: vec, Done: done})
 		vec.Release()
 		r.end += atoll.BlockNo(blocks)
@@ -140,7 +149,7 @@ func TestStripesShareLargePayloads(t *testing.T) {
 		for name, move := range map[string]func() error{
 			"appends": func() error { return r.append(257) },
 			"reads":   func() error { return r.read(t.Context(), 256) },
-			"repairs": func() error { return r.client.Repair(t.Context(), seg1, 0, pattern(0, 256)) },
+			"repairs": func() error { return r.client.Repair(t.Context(), seg1, 0, numbered(0, 256)) },
 		} {
 			for _, c := range r.dialed() {
 				c.bytes.Store(0)
@@ -229,7 +238,7 @@ func TestChainsUseStripesAtEachHop(t *testing.T) {
 			for _, c := range append(first.dialed(), last.dialed()...) {
 				c.bytes.Store(0)
 			}
-			vec, done := vecOf(pattern(i, blocks)), make(chan *Append, 2)
+			vec, done := vecOf(numbered(i*blocks, blocks)), make(chan *Append, 2)
 			var hops []Hop
 			for _, r := range []*stripedRig{first, last} {
 				hops = append(hops, Hop{r.client, &Append{Seg: seg1, Epoch: 1, Offset: atoll.BlockNo(i * blocks), Vec: vec, Done: done}})
@@ -239,7 +248,7 @@ func TestChainsUseStripesAtEachHop(t *testing.T) {
 			must(t, errors.Join((<-done).Err, (<-done).Err))
 		}
 		for hop, r := range []*stripedRig{first, last} {
-			equal(t, "the last batch", r.nodes[1].bytes(seg1)[(batches-1)*blocks*atoll.BlockSize:], pattern(batches-1, blocks))
+			equal(t, "the last batch", r.nodes[1].bytes(seg1)[(batches-1)*blocks*atoll.BlockSize:], numbered((batches-1)*blocks, blocks))
 			conns := r.dialed()
 			for i, c := range conns[len(conns)-testStripes:] {
 				if got := c.bytes.Load() >> 10; got != 4*blocks/testStripes {
@@ -257,7 +266,7 @@ func TestStripesKeepOrder(t *testing.T) {
 		r.dialed()[2].lag.Store(int64(20 * time.Millisecond))
 		want, sizes := r.nodes[1].bytes(seg1), []int{513, 1, 17, 66, 2, 300, 65, 1}
 		for _, blocks := range sizes {
-			want = append(want, pattern(len(want)/atoll.BlockSize, blocks)...)
+			want = append(want, numbered(len(want)/atoll.BlockSize, blocks)...)
 		}
 		must(t, r.append(sizes...))
 		equal(t, "the segment", r.nodes[1].bytes(seg1), want)
@@ -294,7 +303,7 @@ func TestOneBadStripeEndsItsConnection(t *testing.T) {
 					all.Go(func() {
 						var err error
 						if writes {
-							err = r.client.Repair(t.Context(), seg1, 0, pattern(0, 256))
+							err = r.client.Repair(t.Context(), seg1, 0, numbered(0, 256))
 						} else {
 							err = r.read(t.Context(), 256)
 						}
@@ -312,7 +321,7 @@ func TestOneBadStripeEndsItsConnection(t *testing.T) {
 				}
 				synctest.Wait()
 				must(t, r.read(t.Context(), 256))
-				equal(t, "the segment", r.nodes[1].bytes(seg1), pattern(0, 257))
+				equal(t, "the segment", r.nodes[1].bytes(seg1), numbered(0, 257))
 			})
 		}
 	}
