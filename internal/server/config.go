@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
+	"github.com/atollstore/atoll/internal/base/cgroup"
 	"github.com/atollstore/atoll/internal/base/crypt"
 	"github.com/atollstore/atoll/internal/base/textfile"
 	"github.com/atollstore/atoll/internal/cluster/listen"
@@ -401,7 +402,7 @@ func LoadConfig(fs *pflag.FlagSet, environ []string) (*Config, error) {
 		return nil, err
 	}
 	c.completeAddresses()
-	c.fitMemory(cgroupMemoryLimit(os.DirFS("/")))
+	c.fitMemory(cgroup.MemoryLimit(os.DirFS("/")))
 	return c, c.check()
 }
 

@@ -52,6 +52,7 @@ var layers = map[string]int{
 
 	"internal/base/textfile": 1,
 	"internal/base/periodic": 1,
+	"internal/base/cgroup":   1,
 	"internal/base/holes":    1,
 	"internal/base/await":    1,
 	"internal/base/progress": 1,
