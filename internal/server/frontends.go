@@ -28,7 +28,7 @@ func (s *Server) newFrontends() []frontend.Frontend {
 	})
 	s.redis = redisfront.New(redisfront.Config{
 		Addr: c.Redis, Optional: c.origins["redis"] == "default", Login: c.RedisAuth == "users", Host: c.redisHost(), Ports: c.RedisPorts,
-		SentinelPort: c.RedisSentinelPort, NewPoller: s.opts.Machine.NewPoller,
+		SentinelPort: c.RedisSentinelPort, Threads: s.opts.Machine.RedisThreads, NewPoller: s.opts.Machine.NewPoller,
 	})
 	s.files = filesfront.New(filesfront.Config{
 		Dir: s.home.Path(), Demo: s.opts.Demo, Origins: c.WebDAVOrigins, Keys: s.keys, Holder: s.opts.MountHolder,

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"os"
+	"runtime"
 	"strings"
 	"time"
 
@@ -27,6 +28,8 @@ type Machine struct {
 	PID       int
 	WallClock func() time.Time // WallClock takes the place of the time of day. Timers and the monotonic clock stay.
 
+	RedisThreads resp.Threads // RedisThreads follow GOMAXPROCS, unless they or NewPoller are set.
+
 	CheckpointBytes int64          // A medium takes a checkpoint after this much log.
 	ManifestAfter   int            // A medium writes a manifest once its head lists this many segments.
 	ChainBlocks     int            // A batch of this many blocks passes from replica to replica.
@@ -37,6 +40,9 @@ type Machine struct {
 func (m Machine) withDefaults() Machine {
 	m.Net = cmp.Or[host.Net](m.Net, host.TCP{})
 	m.PID = cmp.Or(m.PID, os.Getpid())
+	if m.RedisThreads == (resp.Threads{}) && m.NewPoller == nil {
+		m.RedisThreads = resp.ThreadsFor(runtime.GOMAXPROCS(0))
+	}
 	if m.Hostname == "" {
 		m.Hostname, _ = os.Hostname() // Without a name, the machine is known by its boot ID.
 	}

@@ -41,7 +41,7 @@ func (c *conn) fetch(data []byte) bool {
 }
 
 // onReader runs fn in a goroutine that has read before, if one is free: a new one spends a
-// tenth of a read on growing its stack. There is one for each connection at most.
+// tenth of a read on growing its stack. There is one for each connection at most, beside the threads.
 func (l *loop) onReader(fn func()) {
 	reads := l.reads
 	select {

@@ -73,6 +73,10 @@ type conn struct {
 	awaitsTurn bool
 	// flushing says that the loop will send more of its output in the next round.
 	flushing bool
+	// batched says that it is in threads.batch.
+	batched bool
+	// write is the one that a thread may be making (writebehind.go).
+	write pendingWrite
 
 	proto   int
 	name    string
@@ -157,6 +161,9 @@ func (c *conn) partlyAnswered() bool { return c.far != nil && c.far.answered > 0
 // goOn uses the input that there is: one buffer for each round, so that all get
 // their turn.
 func (c *conn) goOn() {
+	if c.more {
+		c.endWrite()
+	}
 	if w := c.wait; w != nil && w.startsOver && !c.away {
 		defer c.survive()
 		if !c.defers() {
@@ -341,6 +348,7 @@ func (c *conn) comeBack() {
 // sendDurable sends the replies of the round that has ended, and keeps what was added
 // since. Under steady writes a subscriber always has newer messages to wait for.
 func (c *conn) sendDurable() {
+	c.awaitWrite()
 	for !c.closed && !c.cut && c.sent < c.owedFrom {
 		p := c.unsent()
 		n, errno := c.writeTransport(p[:min(len(p), c.owedFrom-c.sent)])
@@ -407,7 +415,7 @@ func (c *conn) leave() {
 
 // flush sends replies, as far as the client takes them.
 func (c *conn) flush() {
-	if c.cut {
+	if c.awaitWrite(); c.cut {
 		c.close()
 		return
 	}
@@ -463,6 +471,7 @@ func (c *conn) close() {
 		return
 	}
 	c.closed = true
+	c.awaitWrite()
 	c.stopWatchingLogin()
 	c.unblock()
 	c.unsubscribe()

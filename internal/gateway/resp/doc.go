@@ -23,6 +23,9 @@
 // a large reply starts over on a snapshot, and is sent in parts (streaming.go, remotereply.go). A round that
 // has run commands for 20 ms leaves the others to the next rounds (backlog.go).
 //
+// With Options.Threads, other goroutines read the sockets of a large batch (threads.go), run its short commands for
+// different databases in parallel (parallel.go), and write a round's replies (writebehind.go).
+//
 // Commands on a database with a remote primary are forwarded (far.go). A client whose command may wait
 // there is not away but blocked (remotewait.go). The sessions that a server forwards to one primary share a
 // connection (muxdial.go), which both loops write once a round (muxforward.go, muxserve.go).
@@ -44,7 +47,8 @@
 //	    If that fails, the replies are taken back and the connection ends. Lines of MONITOR and
 //	    invalidations are no replies: they may tell of what does not last.
 //	Q2  Connections, subscriptions and blocked clients are used by the loop only.
-//	    Others send it functions (loop.post).
+//	    Others send it functions (loop.post). A thread uses the connections of its share
+//	    while the loop waits for it, and otherwise only makes a pendingWrite.
 //	Q3  A connection that is away reads nothing, and writes only to push invalidations.
 //	Q4  Memory grows with what a client sent, never with what it announced, and within
 //	    the server's budget (memory.go, limit.go).

@@ -17,7 +17,7 @@ import (
 const maxFastArgs = 128
 
 // fastFlags marks the commands whose work grows only with their arguments, unless they are given a count. They save the
-// cost of a job, which is as much as that of a GET.
+// cost of a job, which is as much as that of a GET. Unless they block or stream, they must use no state of the loop (parallel.go).
 func fastFlags(name string) flags {
 	const names = " get set setnx setex psetex mset msetnx incr incrby incrbyfloat decr decrby strlen getbit" +
 		" del unlink exists touch type rename renamenx expire pexpire expireat pexpireat persist ttl pttl expiretime pexpiretime" +

@@ -59,6 +59,7 @@ type loop struct {
 
 	jobs    jobs
 	backlog backlog
+	threads threads
 	blocked map[*db.DB]*waiting
 	reads   chan func() // to free readers, who end when it is closed
 
@@ -130,6 +131,7 @@ func newLoop(s *Server) (*loop, error) {
 	l.jobs.tick.Store(true)
 	l.jobs.firstSlice, l.jobs.laterSlice = firstSlice, laterSlice
 	l.backlog.budget = roundBudget
+	l.threads.Threads = s.o.Threads
 	l.timer = time.AfterFunc(time.Hour, l.part)
 	l.reaper = time.AfterFunc(idleAfter/2, l.reap)
 	return l, nil
@@ -160,7 +162,7 @@ func (l *loop) lead() {
 			l.s.log.Error("waiting for clients failed; restart the server", "err", err)
 			return
 		}
-		l.now = time.Now()
+		l.now, l.threads.wrote = time.Now(), false
 		l.resumeJob()
 		again, awaited := l.again, len(l.answered)
 		l.again = nil
@@ -172,6 +174,9 @@ func (l *loop) lead() {
 		}
 		l.gatherForwarded(events)
 		l.gather(events)
+		if l.threads.wrote && len(l.round.conns) == 0 && len(l.answered) == awaited { // Their replies have only now left.
+			awaited = 0
+		}
 		l.answered = slices.Delete(l.answered, 0, awaited) // The next round awaits those whom back has just answered.
 		if !l.finish() {
 			return
@@ -185,13 +190,17 @@ func (l *loop) lead() {
 
 // attend does what epoll has told of.
 func (l *loop) attend(events []unix.EpollEvent) {
+	batches := l.threads.worthwhile(len(events), 2)
 	for _, e := range events {
 		if e.Fd == Woken {
 			l.runPosted()
-		} else if c := l.conns[int(e.Fd)]; c != nil && c.age == e.Pad {
+		} else if c := l.conns[int(e.Fd)]; c != nil && c.age == e.Pad && !(batches && c.joinsBatch(e.Events)) {
 			c.ready(e.Events)
 			l.overlapFullRound()
 		}
+	}
+	if batches {
+		l.attendBatch()
 	}
 }
 
@@ -448,6 +457,7 @@ func (l *loop) part() {
 func (l *loop) finishApart(r *round, open []mark) {
 	l.round = &round{}
 	groups := make(map[any]*round) // by database, or by connection if it has used several
+	var free round
 	for _, c := range r.conns {
 		var need []mark
 		for _, m := range open {
@@ -456,7 +466,7 @@ func (l *loop) finishApart(r *round, open []mark) {
 			}
 		}
 		if len(need) == 0 {
-			l.reply(&round{conns: []*conn{c}})
+			free.conns = append(free.conns, c)
 			continue
 		}
 		var key any = c
@@ -471,12 +481,21 @@ func (l *loop) finishApart(r *round, open []mark) {
 		c.away = true
 		g.conns = append(g.conns, c)
 	}
+	if len(free.conns) > 0 {
+		l.reply(&free)
+	}
+	setsPatience := l.threads.Count > 0 && len(r.marks) == 1 // With threads, a busy database has no other rounds.
 	for _, g := range groups {
 		writes := r.writes / len(groups)
 		l.overlapped += writes
 		l.wg.Go(func() {
+			begun := time.Now()
 			err := wait(g.marks)
+			took := time.Since(begun)
 			l.post(func() {
+				if setsPatience {
+					l.patience = min(2*took, gatherFor)
+				}
 				l.overlapped -= writes
 				l.back(g, err)
 			})
@@ -534,8 +553,8 @@ func (l *loop) reply(r *round) {
 		c.in = false
 		c.settled()
 		c.endDraft()
-		c.flush()
 	}
+	l.flushAll(r.conns)
 	l.answered, l.answeredAt = append(l.answered, r.conns...), time.Now()
 	if r == l.round {
 		clear(r.conns)

@@ -77,6 +77,9 @@ func start(t testing.TB, o resp.Options, peers ...net.Listener) (addr string, s 
 		o.Swap = s.swapper(o)
 	}
 	o.ConfirmTimeout, o.InfoTimeout, o.ScrapeTimeout = time.Minute, 2*time.Minute, time.Minute // The machine may be slow.
+	if o.Threads == (resp.Threads{}) {
+		o.Threads = threadsOf(t)
+	}
 	srv, err := resp.New(o)
 	s.server = srv
 	if err != nil {

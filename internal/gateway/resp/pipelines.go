@@ -7,6 +7,8 @@ import "github.com/atollstore/atoll/internal/medium/db"
 const (
 	// overlapWrites is how many writes make a round worth committing while the loop runs the next.
 	overlapWrites = 256
+	// threadedOverlapWrites is the same where there are cores to spare. It ends no round early.
+	threadedOverlapWrites = 16
 	// maxScoutArgs and maxScoutKey keep prefetch from the requests whose time goes elsewhere.
 	maxScoutArgs = 16
 	maxScoutKey  = 256
@@ -16,10 +18,18 @@ const (
 // It takes the first argument for the key, because a wrong guess costs less than a look at the command.
 func (c *conn) prefetch(data []byte) int {
 	l := c.l
-	if c.db == nil || l.at != c.db.DB || !l.tx.Prefetches() {
+	if c.db == nil || l.at != c.db.DB {
 		return 1
 	}
-	p, keys, count := &l.scout, make([][]byte, 0, db.PrefetchKeys), 0
+	return c.prefetchIn(l.tx, &l.scout, data)
+}
+
+// prefetchIn is prefetch in a given turn, with a parser that it may use.
+func (c *conn) prefetchIn(tx *db.Tx, p *parser, data []byte) int {
+	if !tx.Prefetches() {
+		return 1
+	}
+	keys, count := make([][]byte, 0, db.PrefetchKeys), 0
 	p.pos, p.left, p.limit = 0, 0, c.parser.limit
 	p.limit.args = maxScoutArgs
 	for ; count < db.PrefetchKeys; count++ {
@@ -33,7 +43,7 @@ func (c *conn) prefetch(data []byte) int {
 		}
 	}
 	clear(p.args[:cap(p.args)]) // They would keep the client's buffer.
-	l.tx.Prefetch(keys)
+	tx.Prefetch(keys)
 	return max(count, 1)
 }
 
@@ -47,4 +57,7 @@ func (l *loop) overlapFullRound() {
 }
 
 // overlaps reports whether the loop goes on while a round is committed.
-func (l *loop) overlaps(r *round) bool { return r.writes+l.overlapped >= overlapWrites }
+func (l *loop) overlaps(r *round) bool {
+	writes := r.writes + l.overlapped
+	return writes >= overlapWrites || l.threads.worthwhile(writes, threadedOverlapWrites)
+}

@@ -19,7 +19,8 @@ import (
 const Woken = -1
 
 // Poller is what the event loop needs of the kernel: sockets that never block, and edge-triggered epoll.
-// Any goroutine may call Pair, Take and CloseSocket, also after Close, and Wake before it. Only the loop calls the rest.
+// Any goroutine may call Pair, Take and CloseSocket, also after Close, and Wake before it. The loop's threads call
+// Read and Write too. Only the loop calls the rest.
 type Poller interface {
 	// Pair returns the two ends of a connection. Both have the method CloseWrite.
 	Pair() (a, b net.Conn, err error)

@@ -100,6 +100,8 @@ type Options struct {
 	// Memory bounds the requests and replies of all connections together. It may be nil.
 	Memory *budget.Pool
 	Log    *slog.Logger
+	// Threads share the work of the event loop.
+	Threads Threads
 	// NewPoller, if not nil, replaces the kernel's sockets and epoll.
 	NewPoller func() Poller
 }

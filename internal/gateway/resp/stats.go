@@ -31,6 +31,10 @@ type commandStats struct {
 	time     time.Duration
 }
 
+func (s *commandStats) add(n commandStats) {
+	s.calls, s.failed, s.rejected, s.time = s.calls+n.calls, s.failed+n.failed, s.rejected+n.rejected, s.time+n.time
+}
+
 // tally counts commands and errors.
 type tally struct {
 	commands []commandStats // The index is the command's ID.
@@ -44,8 +48,7 @@ func (s *Server) newTally() tally {
 
 func (t *tally) add(o *tally) {
 	for i, n := range o.commands {
-		sum := &t.commands[i]
-		sum.calls, sum.failed, sum.rejected, sum.time = sum.calls+n.calls, sum.failed+n.failed, sum.rejected+n.rejected, sum.time+n.time
+		t.commands[i].add(n)
 	}
 	for code, n := range o.codes {
 		t.codes[code] += n
@@ -95,6 +98,22 @@ type userStats struct {
 	keys     keyStats            // keys covers this server, and is never reset.
 	reported map[string]keyStats // reported has the last figures of other servers, by run ID.
 	offset   keyStats            // INFO shows keys plus offset.
+}
+
+// take moves the counts of a parallel turn to its user. ids are those of the commands that have run.
+func (u *userStats) take(from *userStats, ids []int) {
+	for _, id := range ids {
+		u.here.commands[id].add(from.here.commands[id])
+		from.here.commands[id] = commandStats{}
+	}
+	for code, n := range from.here.codes {
+		if _, known := u.here.codes[code]; known || len(u.here.codes) < maxErrorCodes {
+			u.here.codes[code] += n
+		}
+	}
+	clear(from.here.codes)
+	u.here.errors, from.here.errors = u.here.errors+from.here.errors, 0
+	u.keys, from.keys = u.keys.plus(from.keys), keyStats{}
 }
 
 // statsOf returns the statistics of a user. Replays share those of clients that have not logged in.

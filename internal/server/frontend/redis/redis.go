@@ -38,7 +38,8 @@ type Config struct {
 	Ports PortRange
 	// SentinelPort, unless it is 0, is a further port on the host of Addr, at which the server calls itself a Sentinel.
 	SentinelPort int
-	// NewPoller is as in resp.Options.
+	// Threads and NewPoller are as in resp.Options.
+	Threads   resp.Threads
 	NewPoller func() resp.Poller
 }
 
@@ -91,7 +92,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		return err
 	}
 	o := resp.Options{Open: s.openOrRelay, Replace: s.replace, Swap: s.swap, Revisions: s.revisions, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
-		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log, NewPoller: s.cfg.NewPoller}
+		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log, Threads: s.cfg.Threads, NewPoller: s.cfg.NewPoller}
 	o.OlderServers = func() bool { return env.Catalog.State().Cluster.Level < catalog.LevelFieldExpiry }
 	o.Peek, o.Colocate = s.peek, s.colocate
 	o.Origin, o.Flushed = mediaset.Origin, s.noteFlush

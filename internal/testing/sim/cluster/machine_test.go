@@ -90,6 +90,7 @@ func (m *machine) boot() {
 		CheckpointBytes: w.plan.checkpointBytes, ManifestAfter: w.plan.manifestAfter, ObserveCipher: w.keyStreams.Observe, Kernel: p,
 		ChainBlocks:    w.plan.chainBlocks,
 		MinReplicaRead: w.plan.minReplicaRead,
+		RedisThreads:   w.plan.redisThreads,
 		WallClock:      m.wallClock,
 	}, MountHolder: noHolderProcess})
 }

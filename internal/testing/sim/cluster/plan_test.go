@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/medium/locate"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 )
@@ -36,6 +37,7 @@ type plan struct {
 	manifestAfter   int
 	chainBlocks     int
 	minReplicaRead  int
+	redisThreads    resp.Threads
 }
 
 const keyFile = workDir + "/cluster.key"
@@ -47,6 +49,7 @@ func (w *world) drawPlan() {
 		etcdDelay: w.between(time.Millisecond/2, 10*time.Millisecond), checkpointBytes: pick[int64](w, 256<<10, 2<<20, 1<<30),
 		manifestAfter: []int{4, 8, 32}[w.seed%3], chainBlocks: []int{64, 2, 8, 2}[w.seed%4], flapping: w.seed%4 >= 2,
 		minReplicaRead: []int{locate.MinBytes, 1, 1, 8 << 10}[w.seed%4],
+		redisThreads:   []resp.Threads{{}, {Count: 1, Eager: true}, {Count: 3, Eager: true}, {}, {Count: 2}}[w.seed%5],
 	}
 	if w.oneIn(5) {
 		w.plan.longestFault = pick(w, 15*time.Minute, 15*time.Minute, 15*time.Minute, 3*time.Hour)
@@ -61,6 +64,7 @@ func (w *world) drawPlan() {
 	w.logf("links of %d Mbit/s, etcd within %v, checkpoints after %d bytes, manifests after %d segments, chains from %d blocks",
 		mbits, w.plan.etcdDelay, w.plan.checkpointBytes, w.plan.manifestAfter, w.plan.chainBlocks)
 	w.logf("replica reads from %d bytes", w.plan.minReplicaRead)
+	w.logf("threads of Redis: %+v", w.plan.redisThreads)
 }
 
 // drawSettings returns the flags of all servers. Most seeds shorten the long waits, which cost real time too.
