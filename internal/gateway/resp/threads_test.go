@@ -17,9 +17,9 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/resp"
 )
 
-// threadsOf returns the threads of a test's servers.
+// threadsOf returns the threads of a test's servers, which follow from its name.
 func threadsOf(t testing.TB) resp.Threads {
-	if strings.HasPrefix(t.Name(), "TestWithThreads/") {
+	if strings.Contains(t.Name(), "WithThreads") {
 		return resp.Threads{Count: 3, Eager: true}
 	}
 	return resp.Threads{}
@@ -38,6 +38,36 @@ func TestWithThreads(t *testing.T) {
 	} {
 		name := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
 		t.Run(name[strings.LastIndex(name, ".")+1:], test)
+	}
+}
+
+func TestReplyWaitsForTheDiskWithThreads(t *testing.T) {
+	s := startScarce(t)
+	c := dial(t, s.addr)
+	c.want(":1", "INCR", "n")
+	s.server.WarmUp()
+	resume := make(chan struct{})
+	release := sync.OnceFunc(func() { close(resume) })
+	defer release()
+	pause := func() { <-resume }
+	s.pause.Store(&pause)
+	c.send("INCR", "n")
+	awaitCondition(t, "the client waits for the disk", func() bool { return s.server.Away() == 1 })
+	release()
+	c.hears(":2")
+}
+
+func TestLargeReplyWaitsForMemoryWithThreads(t *testing.T) {
+	s, large := startLimited(t), strings.Repeat("x", 1<<20)
+	c := dial(t, s.addr)
+	c.want(":1", "HSET", "h", "f", large)
+	free := s.fill()
+	s.server.WarmUp()
+	c.pipeline("INCR n", "HGET h f", "INCR n")
+	s.until("the request waits", func() bool { return s.share.Waiting() > 0 })
+	free()
+	if a, b, c := c.reply(false), c.reply(false), c.reply(false); a != ":1" || b != large || c != ":2" {
+		t.Errorf("the client got %s, %d bytes, %.20s", a, len(b), c)
 	}
 }
 
