@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"os"
-	"runtime"
 	"strings"
 	"time"
 
@@ -28,21 +27,17 @@ type Machine struct {
 	PID       int
 	WallClock func() time.Time // WallClock takes the place of the time of day. Timers and the monotonic clock stay.
 
-	RedisThreads resp.Threads // RedisThreads follow GOMAXPROCS, unless they or NewPoller are set.
-
 	CheckpointBytes int64          // A medium takes a checkpoint after this much log.
 	ManifestAfter   int            // A medium writes a manifest once its head lists this many segments.
 	ChainBlocks     int            // A batch of this many blocks passes from replica to replica.
 	MinReplicaRead  int            // Gateways read from replicas from this size on.
+	RedisThreads    resp.Threads   // RedisThreads follow GOMAXPROCS, unless they or NewPoller are set.
 	ObserveCipher   crypt.Observer // ObserveCipher sees all that media encrypt.
 }
 
 func (m Machine) withDefaults() Machine {
 	m.Net = cmp.Or[host.Net](m.Net, host.TCP{})
 	m.PID = cmp.Or(m.PID, os.Getpid())
-	if m.RedisThreads == (resp.Threads{}) && m.NewPoller == nil {
-		m.RedisThreads = resp.ThreadsFor(runtime.GOMAXPROCS(0))
-	}
 	if m.Hostname == "" {
 		m.Hostname, _ = os.Hostname() // Without a name, the machine is known by its boot ID.
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"runtime"
 	"strconv"
 	"strings"
 
@@ -38,7 +39,7 @@ type Config struct {
 	Ports PortRange
 	// SentinelPort, unless it is 0, is a further port on the host of Addr, at which the server calls itself a Sentinel.
 	SentinelPort int
-	// Threads and NewPoller are as in resp.Options.
+	// Threads and NewPoller are as in resp.Options. If neither is set, the threads follow GOMAXPROCS.
 	Threads   resp.Threads
 	NewPoller func() resp.Poller
 }
@@ -62,7 +63,12 @@ type Frontend struct {
 var _ frontend.Frontend = (*Frontend)(nil)
 
 // New returns a gateway that does not listen yet.
-func New(cfg Config) *Frontend { return &Frontend{cfg: cfg} }
+func New(cfg Config) *Frontend {
+	if cfg.Threads == (resp.Threads{}) && cfg.NewPoller == nil {
+		cfg.Threads = resp.ThreadsFor(runtime.GOMAXPROCS(0))
+	}
+	return &Frontend{cfg: cfg}
+}
 
 // Addr returns the TCP address for clients, empty for none.
 func (s *Frontend) Addr() string { return s.redisAddr }
