@@ -36,6 +36,7 @@ type Machine struct {
 	StripeBytes     int            // A payload of this size goes to a stripe.
 	StripeRate      int            // Stripes are used from so many bytes a second, or always if it is negative.
 	MinReplicaRead  int            // Gateways read from replicas from this size on.
+	RedisThreads    resp.Threads   // RedisThreads follow GOMAXPROCS, unless they or NewPoller are set.
 	ObserveCipher   crypt.Observer // ObserveCipher sees all that media encrypt.
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"runtime"
 	"strconv"
 	"strings"
 
@@ -38,7 +39,8 @@ type Config struct {
 	Ports PortRange
 	// SentinelPort, unless it is 0, is a further port on the host of Addr, at which the server calls itself a Sentinel.
 	SentinelPort int
-	// NewPoller is as in resp.Options.
+	// Threads and NewPoller are as in resp.Options. If neither is set, the threads follow GOMAXPROCS.
+	Threads   resp.Threads
 	NewPoller func() resp.Poller
 }
 
@@ -61,7 +63,12 @@ type Frontend struct {
 var _ frontend.Frontend = (*Frontend)(nil)
 
 // New returns a gateway that does not listen yet.
-func New(cfg Config) *Frontend { return &Frontend{cfg: cfg} }
+func New(cfg Config) *Frontend {
+	if cfg.Threads == (resp.Threads{}) && cfg.NewPoller == nil {
+		cfg.Threads = resp.ThreadsFor(runtime.GOMAXPROCS(0))
+	}
+	return &Frontend{cfg: cfg}
+}
 
 // Addr returns the TCP address for clients, empty for none.
 func (s *Frontend) Addr() string { return s.redisAddr }
@@ -91,7 +98,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		return err
 	}
 	o := resp.Options{Open: s.openOrRelay, Replace: s.replace, Swap: s.swap, Revisions: s.revisions, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
-		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log, NewPoller: s.cfg.NewPoller}
+		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log, Threads: s.cfg.Threads, NewPoller: s.cfg.NewPoller}
 	o.OlderServers = func() bool { return env.Catalog.State().Cluster.Level < catalog.LevelFieldExpiry }
 	o.Peek, o.Colocate = s.peek, s.colocate
 	o.Origin, o.Flushed = mediaset.Origin, s.noteFlush

@@ -93,6 +93,7 @@ func (m *machine) boot() {
 		StripeBytes:    w.plan.stripeBytes,
 		StripeRate:     w.plan.stripeRate,
 		MinReplicaRead: w.plan.minReplicaRead,
+		RedisThreads:   w.plan.redisThreads,
 		WallClock:      m.wallClock,
 	}, MountHolder: noHolderProcess})
 }

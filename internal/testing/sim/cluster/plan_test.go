@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/medium/locate"
 	"github.com/atollstore/atoll/internal/server/clienttest"
 )
@@ -39,6 +40,7 @@ type plan struct {
 	stripes         int
 	stripeBytes     int
 	stripeRate      int
+	redisThreads    resp.Threads
 }
 
 const keyFile = workDir + "/cluster.key"
@@ -52,6 +54,7 @@ func (w *world) drawPlan() {
 		minReplicaRead: []int{locate.MinBytes, 1, 1, 8 << 10}[w.seed%4],
 		stripes:        []int{-1, 3, -1, 2, 8}[w.seed%5],
 		stripeBytes:    []int{4, 64, 4, 4, 8, 4, 16}[w.seed%7] << 10, stripeRate: []int{-1, -1, 16 << 10}[w.seed%3],
+		redisThreads: []resp.Threads{{}, {Count: 1, Eager: true}, {Count: 3, Eager: true}, {}, {Count: 2}}[w.seed%5],
 	}
 	if w.oneIn(5) {
 		w.plan.longestFault = pick(w, 15*time.Minute, 15*time.Minute, 15*time.Minute, 3*time.Hour)
@@ -67,6 +70,7 @@ func (w *world) drawPlan() {
 		mbits, w.plan.etcdDelay, w.plan.checkpointBytes, w.plan.manifestAfter, w.plan.chainBlocks)
 	w.logf("replica reads from %d bytes, %d stripes from %d bytes and %d bytes a second",
 		w.plan.minReplicaRead, max(w.plan.stripes, 0), w.plan.stripeBytes, max(w.plan.stripeRate, 0))
+	w.logf("threads of Redis: %+v", w.plan.redisThreads)
 }
 
 // drawSettings returns the flags of all servers. Most seeds shorten the long waits, which cost real time too.
