@@ -41,6 +41,18 @@ import (
 //	server: revoke           a call with a notice for the kernel; none comes after stop
 //	relay: result            of that call
 //
+// If the hello or resume also has "creates", the relay gets two more leases of its own:
+//
+//   - A timeout on the attributes in the answer to MKDIR is a read lease on the new directory. A timeout on the name in
+//     the answer to CREATE renews the lease on its directory, if the relay still has that.
+//   - Backing ID 1 in the answer to CREATE is a write lease on the file's first 512 KiB, unless a plain user mounts.
+//
+// Under a write lease, the relay may answer a WRITE or SETATTR itself, and sets bit 0 of the padding in its header. The
+// server starts no later request until that has succeeded, and else ends the connection. A pause or a recovery ends
+// all write leases. Otherwise the relay returns each, 100 ms after it has arrived at the latest:
+//
+//	relay: opReturn          a header with the file's node; the server answers in its turn, unless the number is 0
+//
 // A mount that keeps a journal adds these messages:
 //
 //	relay: checkpoint        the server answers in kind, with a ticket
@@ -56,6 +68,7 @@ import (
 const (
 	opControl = 0x41544c // No kernel uses this opcode.
 	opReplay  = opControl + 1
+	opReturn  = opControl + 2
 	controlID = 1 << 62 // The kernel counts its requests from 0.
 )
 
@@ -92,6 +105,7 @@ type controlMessage struct {
 	Lock   *mirrorCall `json:"lock,omitempty"`
 
 	Leases   bool `json:"leases,omitempty"`
+	Creates  bool `json:"creates,omitempty"`
 	Uncached bool `json:"uncached,omitempty"`
 
 	Dirty       bool              `json:"dirty,omitempty"`
@@ -147,7 +161,7 @@ func parseControl(p []byte, header int) (c controlMessage, err error) {
 func presentTicket(conn net.Conn, t *ticket) error {
 	reported := *t // The mount may have begun without a relay, or with an older one.
 	reported.Init = withPageSize(t.Init)
-	request := controlMessage{Kind: kindResume, Ticket: &reported, Leases: true}.request()
+	request := controlMessage{Kind: kindResume, Ticket: &reported, Leases: true, Creates: true}.request()
 	if len(request) > maxMessage {
 		return fmt.Errorf("its ticket has %d bytes: %w", len(request), ErrNotResumable)
 	}

@@ -7,6 +7,8 @@
 // inode that loses its last name stays until the kernel forgets it. Rights are checked by the
 // kernel (default_permissions), ACLs included.
 //
+// A relay saves round trips for what its kernel has just created (newfiles.go, newdirs.go, writebehind.go).
+//
 // An exclusive mount, and a local one of a version, has the lease instead. Its kernel caches
 // everything for a second at a time (expiry.go), and opens, closes and locks files without a
 // request. A mount that release 0.3.0 or earlier has made may have the lease beside other clients.

@@ -91,22 +91,23 @@ type roundTrips struct {
 
 type roundTrip struct {
 	op   uint32
+	node uint64
 	sent time.Time
 }
 
 func (t *roundTrips) begin(request []byte) {
 	if op := opcode(request); returnsNode(op) || returnsAttr(op) || op == opReadDirPlus {
-		t.open.Store(requestID(request), roundTrip{op, time.Now()})
+		t.open.Store(requestID(request), roundTrip{op, nodeID(request), time.Now()})
 	}
 }
 
-// end returns the opcode of the request, or 0 if its answer can have no timeout.
-func (t *roundTrips) end(answer []byte) uint32 {
+// end describes the request, unless its answer can have no timeout.
+func (t *roundTrips) end(answer []byte) roundTrip {
 	v, ok := t.open.LoadAndDelete(requestID(answer))
 	if !ok {
-		return 0
+		return roundTrip{}
 	}
 	trip := v.(roundTrip)
 	shortenTimeouts(trip.op, answer, time.Since(trip.sent))
-	return trip.op
+	return trip
 }

@@ -143,6 +143,7 @@ func (r *relay) awaitAdmission() error {
 func (m *Mount) relay(conn net.Conn, t *ticket) *relay {
 	r := &relay{m: m, conn: conn, fence: m.fence, lease: t.Lease, files: newOpenFiles(t), stash: -1}
 	r.checkpoints, r.begun, r.ended = make(chan controlMessage, 1), make(chan struct{}), make(chan struct{})
+	r.behind = newWriteBehind(r.send)
 	r.reads.life, r.reads.cancel = context.WithCancel(context.Background())
 	if t.Init != nil {
 		close(r.begun)
@@ -233,6 +234,9 @@ type relay struct {
 	files *openFiles
 	reads replicaReads
 
+	dirs   newDirs
+	behind *writeBehind
+
 	checkpoints chan controlMessage // the server's answers
 	begun       chan struct{}       // begun is closed when the server has accepted INIT or a ticket.
 	ended       chan struct{}       // closed when nothing is read from it any more
@@ -253,10 +257,15 @@ func (r *relay) ask(p []byte) {
 	case !r.sent.add(p):
 		r.reply(p, unix.ENOTCONN, nil)
 	case opcode(p) == opInit: // in one piece: the mount can pause as soon as it can be used
-		_ = r.send(append(withPageSize(p), controlMessage{Kind: kindHello, Leases: true}.request()...))
+		_ = r.send(append(withPageSize(p), controlMessage{Kind: kindHello, Leases: true, Creates: true}.request()...))
 	default:
-		r.trips.begin(p)
 		r.fresh.asked(p)
+		r.dirs.asked(p)
+		if body := r.behind.forward(p, r.m.journal.asked); body != nil {
+			r.reply(p, 0, body)
+			return
+		}
+		r.trips.begin(p)
 		r.m.journal.asked(p)
 		if !r.startReplicaRead(p) {
 			_ = r.send(p) // answer tells
@@ -309,11 +318,41 @@ func (r *relay) here(p []byte) bool {
 		r.reply(p, unix.ENOSYS, nil)
 		return true
 	}
+	if r.dirs.lacks(p) {
+		r.reply(p, unix.ENOENT, nil)
+		return true
+	}
 	answer := r.files.answer(p)
-	if answer != nil {
+	if answer != nil && (opcode(p) != opFlush || !r.flush(p)) {
 		r.m.dev.write(answer, nil)
 	}
 	return answer != nil
+}
+
+// flush reports whether the answer to a FLUSH has to wait for the primary, because of early requests.
+func (r *relay) flush(p []byte) bool {
+	if !r.sent.add(p) && !r.behind.idle() {
+		r.reply(p, unix.ENOTCONN, nil)
+		return true
+	}
+	if r.behind.flush(p) {
+		return true
+	}
+	r.sent.remove(requestID(p))
+	return false
+}
+
+// takeLeases removes the relay's own leases from an answer.
+func (r *relay) takeLeases(trip roundTrip, answer []byte) {
+	switch {
+	case r.lease:
+	case trip.op == opMkdir:
+		r.dirs.made(answer)
+	case trip.op == opCreate:
+		r.dirs.createdIn(trip.node, answer)
+		r.behind.created(answer) // This needs the read lease, which the next call removes.
+		r.fresh.created(answer)
+	}
 }
 
 // reply answers a request.
@@ -372,12 +411,11 @@ func (r *relay) answer() {
 		// The kernel refuses answers to requests that were interrupted, and news of what it
 		// does not know: neither matters.
 		r.sent.remove(requestID(p))
-		if r.trips.end(p) == opCreate && !r.lease {
-			r.fresh.created(p)
-		}
+		r.takeLeases(r.trips.end(p), p)
 		if errno := r.m.journal.answer(r.m.dev, p, nil); errno == unix.ENODEV {
 			return errno
 		}
+		r.behind.answered(requestID(p))
 		return nil
 	})
 	if errors.Is(err, unix.ENODEV) {
@@ -388,6 +426,7 @@ func (r *relay) answer() {
 	close(news)
 	r.reads.stop()
 	r.m.stopCheckpoints()
+	r.behind.stop()
 	if !errors.Is(err, unix.ENODEV) && r.keepForRecovery() {
 		r.m.log.Warn("connection to the server of a mounted file system lost; the mount waits", "err", err)
 		close(r.m.lost)
@@ -515,5 +554,6 @@ func (r *relay) stop() {
 	}
 	r.stash = stash
 	r.m.dev.stop()
+	r.behind.stop()
 	_ = r.send(controlMessage{Kind: kindStopped}.request()) // answer tells
 }

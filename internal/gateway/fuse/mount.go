@@ -673,6 +673,8 @@ type raw struct {
 	waits   context.Context // of requests for locks; a pause ends it
 	files   atomic.Uint64   // the number of the last file that was opened
 
+	leasesDirs, leasesWrites atomic.Bool // The relay takes these leases; see newdirs.go and writebehind.go.
+
 	pages      *pageCache // pages is nil with the lease, and where nothing can change.
 	pageSize   int        // The kernel's pages have this many bytes.
 	directMaps bool       // The kernel can map files that bypass its cache.

@@ -177,7 +177,12 @@ func (r *raw) Mknod(_ <-chan struct{}, in *gofuse.MknodIn, name string, out *gof
 
 // Mkdir answers MKDIR.
 func (r *raw) Mkdir(_ <-chan struct{}, in *gofuse.MkdirIn, name string, out *gofuse.EntryOut) gofuse.Status {
-	return r.make(&in.InHeader, name, fs.Make{Mode: in.Mode&0o7777 | syscall.S_IFDIR, Umask: in.Umask}, out)
+	begun := r.leaseClock()
+	st := r.make(&in.InHeader, name, fs.Make{Mode: in.Mode&0o7777 | syscall.S_IFDIR, Umask: in.Umask}, out)
+	if st.Ok() && r.leasesDirs.Load() && !begun.IsZero() { // The relay keeps this lease; see newdirs.go.
+		out.SetAttrTimeout(r.c.LeaseCreated(&fs.Attr{Ino: out.NodeId, Mode: out.Mode}, begun))
+	}
+	return st
 }
 
 // Symlink answers SYMLINK.

@@ -16,7 +16,7 @@ import (
 // A mount without the cache lease gets read leases with the answers to LOOKUP and GETATTR, which the kernel orders
 // against notices. Absent names get none, so creating a file never waits for another kernel's directory lock. Data and
 // listings need none: the kernel checks the attributes before it uses them. A relay also gets leases of its own
-// (newfiles.go).
+// (newfiles.go, newdirs.go, writebehind.go).
 
 // revoker tracks the running revocations of a mount.
 type revoker struct {
@@ -122,7 +122,9 @@ func (c *remote) revoke(ctx context.Context, notice []byte) unix.Errno {
 // revoke gives the kernel a notice. One about a name may wait for answers that come behind it. One about attributes
 // takes no page or directory lock, and must reach the kernel before those answers.
 func (r *relay) revoke(c controlMessage) {
-	r.fresh.revoke(c.Notice)
+	if r.fresh.revoke(c.Notice); isAttrNotice(c.Notice) {
+		r.dirs.drop(binary.NativeEndian.Uint64(c.Notice[replyHeader:]))
+	}
 	write := sync.OnceValue(func() unix.Errno { return r.m.notify(c.Notice) })
 	if isAttrNotice(c.Notice) && !isClosed(r.ended) {
 		_ = write() // The helper sends the result.

@@ -26,10 +26,17 @@ type countedRelay struct {
 	old      bool        // The relay does not ask for read leases, like those of release 0.2.0.
 	silent   atomic.Bool // The results of calls are lost.
 	requests [64]atomic.Int64
+	early    atomic.Int64 // Nobody waits for these requests, and the other counts leave them out.
 }
 
 func (c *countedRelay) Write(p []byte) (int, error) {
-	if op := opcode(p); int(op) < len(c.requests) {
+	op := opcode(p)
+	if op == opReturn && requestID(p) != 0 {
+		op = opFlush
+	}
+	if int(op) < len(c.requests) && isEarly(p) {
+		c.early.Add(1)
+	} else if int(op) < len(c.requests) {
 		c.requests[op].Add(1)
 	} else if c.silent.Load() && bytes.Contains(p, []byte(kindResult)) {
 		return len(p), nil

@@ -110,8 +110,11 @@ func (j *journal) replay(to replayer, f *fence) (locked []uint64, err error) {
 			}
 		}
 	}
-	for _, e := range list { // Unanswered requests come last, since they may depend on what other mounts replay.
-		if e.state.Load() == entryAsked {
+	for _, early := range []bool{true, false} { // Unanswered requests come last, since they may depend on what other mounts replay.
+		for _, e := range list {
+			if e.state.Load() != entryAsked || isEarly(e.request()) != early {
+				continue
+			}
 			if err := j.complete(e, to, f); err != nil {
 				return nil, err
 			}
@@ -124,10 +127,13 @@ func (j *journal) replay(to replayer, f *fence) (locked []uint64, err error) {
 func (j *journal) complete(e *entry, to replayer, f *fence) (err error) {
 	p := e.request()
 	var answer []byte
-	if f.stopsRequest(p) {
+	if !isEarly(p) && f.stopsRequest(p) {
 		answer = replyTo(requestID(p), unix.EIO, nil)
 	} else if answer, err = to.replay(p, nil); err != nil {
 		return err
+	}
+	if isEarly(p) && !fulfills(p, answer) {
+		return fmt.Errorf("a change of a new file cannot be completed (%v): %w", replyError(answer), ErrNotResumable)
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -187,6 +193,7 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 	}
 	id, node, answered := requestID(p)&^resentBit, r.node(changedNode(p)), len(before) > 0
 	switch {
+	case !answered && isEarly(p): // Its program has had an answer, so other mounts wait for it too.
 	case !answered:
 		if err := r.c.AwaitReplays(); err != nil {
 			return nil, err
@@ -301,16 +308,6 @@ func (s *recovery) pinAppend(p []byte, answered bool) bool {
 	in.Flags &^= unix.O_APPEND
 	a, err := s.raw.c.Attr(in.NodeId)
 	return answered || !s.raw.c.Diverged() || err != nil || a.Size == int64(in.Offset)
-}
-
-// run returns the library's answer to a request that asks for no data.
-func (s *recovery) run(p []byte) []byte {
-	out := make([]byte, replyBufferSize)
-	n, st := s.execute(p, out, nil)
-	if !st.Ok() || n < replyHeader {
-		return replyTo(requestID(p), unix.Errno(st), nil)
-	}
-	return out[:n]
 }
 
 func (s *recovery) finish(holds map[uint64]uint64) ([]uint64, error) {

@@ -62,7 +62,7 @@ func (all *replicaReads) stop() {
 // startReplicaRead reports whether it has taken over a request of the kernel.
 func (r *relay) startReplicaRead(p []byte) bool {
 	from, size := r.m.replicas, readSize(p)
-	if from == nil || size == 0 || size < min(from.MinBytes, farWrite) || !from.Reader.ShouldTry() {
+	if from == nil || size == 0 || size < min(from.MinBytes, farWrite) || !r.behind.idle() || !from.Reader.ShouldTry() {
 		return false
 	}
 	request := slices.Clone(p)

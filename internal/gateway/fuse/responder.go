@@ -296,8 +296,19 @@ func (s *responder) answer(p, head, data []byte) {
 			s.link.onPostponed(p)
 		}
 	default:
+		s.raw.grantLeases(p, head[:min(n, len(head))])
 		s.link.reply(head[:min(n, len(head))], data[:max(n-len(head), 0)])
 	}
+}
+
+// run returns the library's answer to a request that asks for no data.
+func (s *responder) run(p []byte) []byte {
+	out := make([]byte, replyBufferSize)
+	n, st := s.execute(p, out, nil)
+	if !st.Ok() || n < replyHeader {
+		return replyTo(requestID(p), unix.Errno(st), nil)
+	}
+	return out[:n]
 }
 
 // execute has the library run a request, and commits what that has changed.
@@ -365,6 +376,7 @@ func (s *responder) park() (*ticket, error) {
 	if r.life.Err() != nil {
 		return nil, fmt.Errorf("requests or notices did not finish: %w", atoll.ErrTimeout)
 	}
+	r.c.EndWriteLeases()
 	locked, uncached := r.c.Locked(), !r.c.HasReadLeases()
 	id, from, err := r.c.ParkRecoverable(r.notices.untold())
 	if err != nil {

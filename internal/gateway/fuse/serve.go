@@ -35,12 +35,14 @@ type remote struct {
 	requests sync.WaitGroup
 	helpers  sync.WaitGroup
 	watchdog watchdog
+	early    earlyOrder
 
 	beginning sync.Mutex  // This lock is held while the mount starts or resumes.
 	responder *responder  // responder is nil before the first message.
 	ready     atomic.Bool // ready means that responder is set and the relay can pause.
 	lease     atomic.Bool
 	leases    atomic.Bool       // The relay takes read leases.
+	creates   atomic.Bool       // The relay also takes leases on what it creates.
 	last      bool              // The relay has sent its last request. Only deliver uses this.
 	final     bool              // The mount will not come back. Only deliver uses this.
 	holds     map[uint64]uint64 // A recovery collects lookup counts here. Only deliver uses this.
@@ -166,10 +168,17 @@ func (c *remote) dispatch(p []byte) error {
 		c.responder.handle(p)
 		return nil
 	}
-	answered := c.responder.raw.pages.arrived(p)
-	if usuallyQuick(p) {
+	handle, early := c.responder.handle, isEarly(p) && c.responder.raw.leasesWrites.Load()
+	if early {
+		handle = c.handleEarly
+	} else if opcode(p) == opReturn {
+		c.takeReturn(p)
+		return nil
+	}
+	answered, turn := c.responder.raw.pages.arrived(p), c.early.next(early)
+	if usuallyQuick(p) && turn.due() {
 		c.requests.Add(1)
-		ran, err := c.watchdog.run(func() { c.responder.handle(p) })
+		ran, err := c.watchdog.run(func() { turn.run(func() { handle(p) }) })
 		c.requests.Done()
 		if ran {
 			answered()
@@ -188,7 +197,7 @@ func (c *remote) dispatch(p []byte) error {
 			c.largeReads <- struct{}{}
 			defer func() { <-c.largeReads }()
 		}
-		c.responder.handle(buf.Bytes())
+		turn.run(func() { handle(buf.Bytes()) })
 		answered()
 		buf.Release()
 	})
@@ -251,6 +260,9 @@ func (c *remote) begin(init []byte, t *ticket) error {
 // markReady lets the mount pause, and get read leases if its relay takes them.
 func (c *remote) markReady() {
 	if c.leases.Load() {
+		r := c.responder.raw
+		r.leasesDirs.Store(c.creates.Load() && r.asks)
+		r.leasesWrites.Store(r.leasesDirs.Load() && c.guard == nil) // A guest's changes may be refused or altered.
 		c.responder.acceptLeases()
 	}
 	c.ready.Store(true)
@@ -272,11 +284,13 @@ func (c *remote) control(p []byte) error {
 		return err
 	case resumes && (c.guard == nil || !m.Ticket.Lease):
 		c.leases.Store(m.Leases)
+		c.creates.Store(m.Creates)
 		return c.begin(m.Ticket.Init, m.Ticket)
 	case m.Kind == kindResume || c.responder == nil:
 		return fmt.Errorf("control message %q of a mount is not allowed here: %w", m.Kind, atoll.ErrInvalid)
 	case m.Kind == kindHello:
 		c.leases.Store(m.Leases)
+		c.creates.Store(m.Creates)
 		c.markReady()
 	case m.Kind == kindCheckpoint:
 		c.checkpoint(m.Dirty)
@@ -428,6 +442,9 @@ func (c *remote) awaitPause() {
 	}
 	c.stopLocating()
 	c.requests.Wait()
+	if c.early.failed.Load() { // The connection has ended, and the mount needs its journal.
+		return
+	}
 	t, err := c.responder.park()
 	if err == nil {
 		err = c.send(controlMessage{Kind: kindParked, Ticket: t}.reply(), nil)

@@ -102,7 +102,7 @@ func (f *FS) recountQuota(ctx context.Context) error {
 // updateClaim tells the volume how much was admitted and is still in memory, and how much is
 // about to be discarded. Callers may overtake each other; the writers repeat it regularly.
 func (f *FS) updateClaim() {
-	f.claim.SetOwed(f.dirty.bytes.Used())
+	f.claim.SetOwed(f.dirty.bytes.Used() + f.purse.leased.Load())
 	f.claim.SetFreeing(f.room.freed.Load() * pageSize)
 }
 

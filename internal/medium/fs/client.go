@@ -115,6 +115,7 @@ func (c *Client) Close() {
 		c.f.retireGrants()
 	}
 	c.unregister()
+	c.EndWriteLeases()
 	l := &c.f.clients
 	l.mu.Lock()
 	list := slices.DeleteFunc(slices.Clone(l.all()), func(o *Client) bool { return o == c })
@@ -226,6 +227,7 @@ func (c *Client) Peek(ctx context.Context, ino uint64, p []byte, off int64) (int
 
 func (c *Client) read(ctx context.Context, ino uint64, p []byte, off int64, keepAtime bool) (int, error) {
 	defer c.f.did(opRead, time.Now())
+	c.awaitWrites(ino)
 	if err := c.f.enter(); err != nil {
 		return 0, err
 	}
@@ -286,10 +288,8 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 	if f.opts.ReadOnly {
 		return 0, ErrReadOnly
 	}
-	if err := f.awaitMemory(ctx); err != nil {
-		return 0, err
-	}
-	if err := f.admit(ctx, int64(len(p))); err != nil {
+	prepaid, err := c.admitWrite(ctx, ino, int64(len(p)))
+	if err != nil {
 		return 0, err
 	}
 	defer f.updateClaim()
@@ -312,7 +312,7 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 	} else {
 		in.mu.Lock()
 	}
-	in.full = full
+	in.full, in.prepaid = full, prepaid
 	switch {
 	case off < 0:
 		err = ErrInvalid
@@ -331,7 +331,7 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 		}
 	}
 	demoted := (err == nil || n > 0) && kill && in.killPriv()
-	in.full = nil
+	in.full, in.prepaid = nil, false
 	in.mu.Unlock()
 	if demoted && c.o.Demoted != nil {
 		c.o.Demoted(ino)
@@ -364,6 +364,7 @@ func (c *Client) regular(ino, changed uint64) (*inode, error) {
 // attributes before the call.
 func (c *Client) Fsync(ctx context.Context, ino uint64) error {
 	defer c.f.did(opSync, time.Now())
+	c.awaitWrites(ino)
 	if err := c.announce(); err != nil { // see Sync
 		return err
 	}

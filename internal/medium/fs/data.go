@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -249,11 +250,10 @@ func (f *FS) writeAt(ctx context.Context, in *inode, p []byte, off int64) (int, 
 func (f *FS) addPages(ctx context.Context, in *inode, i int, page, want int64, head bool, end int64) (*seg, error) {
 	want = min(want, segPages, (page/regionPages+1)*regionPages-page)
 	fresh, err := f.holes(in, page, want)
-	if err == nil {
-		err = f.purse.pay(fresh * pageSize)
-	}
 	if err == nil && fresh > 0 {
-		err = in.full
+		if refusal := cmp.Or(f.purse.pay(fresh*pageSize), in.full); !in.prepaid {
+			err = refusal
+		}
 	}
 	if err != nil {
 		return nil, err

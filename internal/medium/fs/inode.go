@@ -64,6 +64,7 @@ type inode struct {
 	told    counted
 	marked  uint64 // the last era that it left (see changes.go)
 	full    error  // why it may take no more room, during a write
+	prepaid bool   // The running write has its space from a write lease.
 	absent  entry  // a name that the directory has not got, and the cookie that it would have
 	browsed int    // reads of the directory for which Browsed holds
 

@@ -34,6 +34,7 @@ func (in *inode) object() Object {
 
 // Object returns the present state of an inode.
 func (c *Client) Object(ino uint64) (Object, error) {
+	c.awaitWrites(ino)
 	if err := c.f.enter(); err != nil {
 		return Object{}, err
 	}
@@ -52,6 +53,7 @@ func (c *Client) Object(ino uint64) (Object, error) {
 // durable, so that a crash cannot take back what a reader has seen.
 func (c *Client) FindObject(parent uint64, name string) (Object, error) {
 	defer c.f.did(opLookup, time.Now())
+	c.awaitWritesIn(parent)
 	f := c.f
 	if err := f.enter(); err != nil {
 		return Object{}, err

@@ -83,6 +83,7 @@ type leaseTable struct {
 	changes  map[uint64]lastChange
 	overflow time.Time // A change at this time is missing from changes.
 	late     []lateRevocation
+	writes   []*writeLease
 }
 
 // holder returns a client's record, which it adds if necessary.
@@ -154,10 +155,25 @@ func (c *Client) LeaseAttr(a *Attr, since time.Time) time.Duration {
 	return c.leaseAttr(a, since, false)
 }
 
-// LeaseCreated is LeaseAttr for a file that the client began to create at since. A file that gets the lease has no
+// LeaseCreated is LeaseAttr for an inode that the client began to create at since. An inode that gets the lease has no
 // extended attributes.
 func (c *Client) LeaseCreated(a *Attr, since time.Time) time.Duration {
 	return c.leaseAttr(a, since, true)
+}
+
+// RenewLease extends the client's lease on a directory's attributes, unless it has been interrupted. It returns how long
+// the lease lasts from now on.
+func (c *Client) RenewLease(dir uint64) time.Duration {
+	t, d := &c.f.leases, c.leaseTime()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now, key := time.Now(), LeaseKey{Ino: dir}
+	h := t.eligible(c.id, dir, now)
+	if d == 0 || h == nil || !h.leases[key].undisputed() || !t.fits(h, key) {
+		return 0
+	}
+	t.grant(h, ReadLease{LeaseKey: key, Target: dir}, now.Add(d+atoll.MountCacheMargin))
+	return d
 }
 
 func (c *Client) leaseAttr(a *Attr, since time.Time, created bool) time.Duration {
@@ -195,6 +211,9 @@ func (t *leaseTable) eligible(id, ino uint64, since time.Time) *leaseHolder {
 		last.at = last.byOthers
 	}
 	if h == nil || h.invalidate == nil || since.Before(h.barred) {
+		return nil
+	}
+	if l := t.writeLease(ino); l != nil && l.holder.id != id {
 		return nil
 	}
 	if time.Since(since) > atoll.MountCacheTime { // A sweep may have removed a change that followed the read.
@@ -257,6 +276,9 @@ func (l *readLease) live() bool {
 		return time.Now().Before(l.expires)
 	}
 }
+
+// undisputed reports whether a lease, which may be nil, is live, and no other client has begun to change its inode.
+func (l *readLease) undisputed() bool { return l.live() && l.ended == nil && !l.outdated }
 
 func (l *readLease) obsolete(now time.Time) bool { return now.Sub(l.expires) > atoll.MountCacheTime }
 

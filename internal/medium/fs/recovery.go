@@ -260,6 +260,7 @@ func (c *Client) AwaitReplays() error {
 	if c.replaying().caughtUp.Swap(true) {
 		return nil
 	}
+	c.EndWriteLeases()
 	for _, o := range c.f.clients.all() {
 		for o.session != nil && o.replayDue() {
 			if err := c.f.pollRecoveries(); err != nil {

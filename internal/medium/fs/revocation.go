@@ -28,6 +28,9 @@ func (c *Client) revokeLeases(keys ...LeaseKey) {
 			<-time.After(recoveryPoll)
 		}
 		t.revoke(c.id, keys)
+		for _, key := range keys { // From here on, nobody else gets a write lease.
+			c.awaitWrites(key.Ino)
+		}
 	}
 }
 

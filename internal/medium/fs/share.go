@@ -147,6 +147,7 @@ func (c *Client) Copy(ctx context.Context, from uint64, off int64, to uint64, ds
 	if dst > MaxFileSize-n {
 		return 0, ErrTooBig
 	}
+	c.awaitWrites(from)
 	a, err := c.attr(from)
 	if err != nil {
 		return 0, err

@@ -123,6 +123,7 @@ func (f *FS) zeroPart(ctx context.Context, in *inode, off, n int64) error {
 // Seek returns where the next data (or, with hole, the next hole) of a file begin
 // at or after off. ErrNoData beyond the end, and if there are no more data.
 func (c *Client) Seek(ino uint64, off int64, hole bool) (int64, error) {
+	c.awaitWrites(ino)
 	f := c.f
 	in, err := f.enterInode(ino)
 	if err != nil {
@@ -245,6 +246,8 @@ type purse struct {
 	next  atomic.Int64               // when to ask it again
 	left  atomic.Int64
 	stale atomic.Bool // pages were discarded that space may still count
+
+	leased atomic.Int64 // Write leases have set so many bytes aside.
 }
 
 // purseAge is how long what space said counts.
@@ -270,7 +273,7 @@ func (p *purse) pay(n int64) error {
 		_, free := p.look()
 		p.left.Store(free)
 	}
-	if p.left.Add(-n) < 0 {
+	if p.left.Add(-n) < p.leased.Load() {
 		return ErrNoSpace
 	}
 	return nil

@@ -214,6 +214,7 @@ func (c *Client) Lookup(parent uint64, name string) (Attr, error) {
 // Attr returns an inode's attributes.
 func (c *Client) Attr(ino uint64) (Attr, error) {
 	defer c.f.did(opAttr, time.Now())
+	c.awaitWrites(ino)
 	return c.attr(ino)
 }
 

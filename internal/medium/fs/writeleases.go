@@ -1,0 +1,243 @@
+package fs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+)
+
+// A write lease lets a remote mount report changes of a file that it has just created as done while they are still on
+// their way here. Their space is set aside with the lease. The mount returns the lease unasked, a moment later, and
+// other clients wait for that before they read or change the file (F19).
+//
+// Time does not end a write lease, because it does not deliver the changes. If the mount stays away for its grace
+// period, a client that needs the file takes away its right to replay them. A snapshot fails instead.
+
+const (
+	// WriteLeaseBytes is how much a mount may write under a write lease.
+	WriteLeaseBytes = 512 << 10
+	// A client may have maxClientWriteLeases at a time, and a file system maxWriteLeases.
+	maxClientWriteLeases = 16
+	maxWriteLeases       = 64
+	// writeLeasePoll is how often a waiting client checks whether a write lease is overdue.
+	writeLeasePoll = 250 * time.Millisecond
+)
+
+// errChangesAway says why a snapshot cannot be complete.
+var errChangesAway = fmt.Errorf("a mount that is cut off may have unsent writes; retry when it is back or has been given up: %w", atoll.ErrUnavailable)
+
+// writeLease is the record of a write lease. leaseTable.mu guards left and returned.
+type writeLease struct {
+	holder   *Client
+	dir, ino uint64
+	granted  time.Time
+	left     int64 // left is the space that the holder has not used yet.
+	returned bool  // All changes have arrived, but some may still be running.
+	ended    chan struct{}
+}
+
+// LeaseWrites reports whether the client gets a write lease on a file that it has just created in a directory, and on
+// which it has a lease from LeaseCreated. There are none with quotas, or where space is short.
+func (c *Client) LeaseWrites(dir, ino uint64) bool {
+	const margin = maxWriteLeases * WriteLeaseBytes
+	f, t, key := c.f, &c.f.leases, LeaseKey{Ino: ino}
+	hasSpace := !f.quotas.any.Load() && !f.dirty.stuck() && f.purse.has(margin) && f.vol.HasSpace(margin)
+	if !hasSpace || !c.Recoverable() {
+		return false
+	}
+	defer f.updateClaim()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if h := t.holders[c.id]; h == nil || !h.leases[key].undisputed() || len(t.writes) == maxWriteLeases {
+		return false
+	}
+	for id, h := range t.holders {
+		if id != c.id && h.leases[key].live() {
+			return false
+		}
+	}
+	own := 0
+	for _, l := range t.writes {
+		if l.holder.id == c.id {
+			own++
+		}
+	}
+	if own == maxClientWriteLeases {
+		return false
+	}
+	t.writes = append(t.writes, &writeLease{holder: c, dir: dir, ino: ino, granted: time.Now(), left: WriteLeaseBytes, ended: make(chan struct{})})
+	f.purse.leased.Add(WriteLeaseBytes)
+	return true
+}
+
+// writeLease returns the write lease on an inode, or nil. mu is held.
+func (t *leaseTable) writeLease(ino uint64) *writeLease {
+	if i := slices.IndexFunc(t.writes, func(l *writeLease) bool { return l.ino == ino }); i >= 0 {
+		return t.writes[i]
+	}
+	return nil
+}
+
+// ReturnWriteLease records that all changes under the client's write lease have arrived. The caller calls end when they
+// have run. If one has failed, the lease stays until the mount has replayed it.
+func (c *Client) ReturnWriteLease(ino uint64) (end func(succeeded bool)) {
+	t := &c.f.leases
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.writeLease(ino)
+	if l == nil || l.holder.id != c.id {
+		return func(bool) {}
+	}
+	l.returned = true
+	return func(succeeded bool) {
+		if succeeded {
+			c.f.endWriteLeases(func(o *writeLease) bool { return o == l })
+			return
+		}
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		l.returned = false
+	}
+}
+
+// EndWriteLeases ends all of the client's write leases. Call it when none of its changes is on its way any more.
+func (c *Client) EndWriteLeases() {
+	c.f.endWriteLeases(func(l *writeLease) bool { return l.holder.id == c.id })
+}
+
+func (f *FS) endWriteLeases(due func(*writeLease) bool) {
+	t := &f.leases
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.writes = slices.DeleteFunc(t.writes, func(l *writeLease) bool {
+		if !due(l) {
+			return false
+		}
+		f.purse.leased.Add(-WriteLeaseBytes)
+		close(l.ended)
+		return true
+	})
+}
+
+// admitWrite is admit for a write, which also waits for memory. It reports whether the client's write lease has set
+// the space aside, so that the write must not be refused.
+func (c *Client) admitWrite(ctx context.Context, ino uint64, n int64) (prepaid bool, err error) {
+	f := c.f
+	prepaid = c.spendLeased(ino, n)
+	err = f.awaitMemory(ctx)
+	if err == nil && (!prepaid || f.vol.HasSpace(n)) {
+		err = f.admit(ctx, n)
+	}
+	if prepaid && errors.Is(err, ErrNoSpace) {
+		err = nil
+	}
+	return prepaid, err
+}
+
+func (c *Client) spendLeased(ino uint64, n int64) bool {
+	t := &c.f.leases
+	if c.f.purse.leased.Load() == 0 {
+		return false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.writeLease(ino)
+	if l == nil || l.holder.id != c.id || l.left < n {
+		return false
+	}
+	l.left -= n
+	return true
+}
+
+// awaitWrites returns when a file has all changes that another mount has reported as done, or when that mount has lost
+// them. The caller holds no lock. If the file system closes or fails meanwhile, the caller's next step finds out.
+func (c *Client) awaitWrites(ino uint64) {
+	c.awaitWriteLeases(func(l *writeLease) bool { return l.ino == ino })
+}
+
+// awaitWritesIn is awaitWrites for all files of a directory.
+func (c *Client) awaitWritesIn(dir uint64) {
+	c.awaitWriteLeases(func(l *writeLease) bool { return l.dir == dir })
+}
+
+func (c *Client) awaitWriteLeases(wanted func(*writeLease) bool) {
+	f := c.f
+	if c == f.trash.c || c.Recovering() { // The trash works within the holder's own calls, and a replay holds up the holder's.
+		return
+	}
+	for _, l := range f.writeLeases(wanted) {
+		if l.holder.id != c.id && f.awaitReturn(l) == errChangesAway {
+			l.holder.dropUnsent()
+		}
+	}
+}
+
+// awaitAllWrites is awaitWrites for a snapshot.
+func (f *FS) awaitAllWrites() error {
+	for _, l := range f.writeLeases(func(*writeLease) bool { return true }) {
+		if err := f.awaitReturn(l); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *FS) writeLeases(wanted func(*writeLease) bool) (list []*writeLease) {
+	if f.purse.leased.Load() == 0 {
+		return nil
+	}
+	f.leases.mu.Lock()
+	defer f.leases.mu.Unlock()
+	for _, l := range f.leases.writes {
+		if wanted(l) {
+			list = append(list, l)
+		}
+	}
+	return list
+}
+
+// awaitReturn waits until a write lease has ended. It returns errChangesAway if that is overdue.
+func (f *FS) awaitReturn(l *writeLease) error {
+	for !f.overdue(l) {
+		select {
+		case <-l.ended:
+			return nil
+		case <-time.After(writeLeasePoll):
+		}
+		if f.Ended() {
+			return atoll.ErrClosed
+		}
+	}
+	return errChangesAway
+}
+
+// overdue counts only time in which the mount could have reached this primary.
+func (f *FS) overdue(l *writeLease) bool {
+	now, limit := time.Now(), atoll.LiveMountGrace
+	age := min(now.Sub(l.granted), f.sinceOutage(now))
+	f.leases.mu.Lock()
+	defer f.leases.mu.Unlock()
+	if l.returned {
+		limit = MaxPause
+	}
+	return age > limit && slices.Contains(f.leases.writes, l)
+}
+
+// dropUnsent ensures that the changes under the client's write leases never arrive. If there were any, its mount cannot
+// recover.
+func (c *Client) dropUnsent() {
+	r := &c.f.recoveries
+	r.mu.Lock()
+	disconnect := c.session.disconnect
+	r.mu.Unlock()
+	if disconnect != nil {
+		disconnect()
+	}
+	if c.revoke() == nil { // An error means that the file system has failed.
+		c.EndWriteLeases()
+	}
+}
