@@ -5,6 +5,9 @@ import (
 	"os"
 	"reflect"
 	"testing"
+	"testing/synctest"
+	"time"
+	"unsafe"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -59,6 +62,12 @@ func FuzzControl(f *testing.F) {
 	f.Fuzz(func(t *testing.T, p []byte) {
 		var files newFiles
 		files.created(bytes.Clone(p))
+		var dirs newDirs
+		dirs.made(bytes.Clone(p))
+		dirs.createdIn(77, bytes.Clone(p))
+		writes := newWriteBehind(func([]byte) error { return nil })
+		writes.created(bytes.Clone(p))
+		writes.stop()
 		c, err := parseControl(p, requestHeader)
 		if err != nil {
 			return
@@ -68,4 +77,25 @@ func FuzzControl(f *testing.F) {
 		}
 		files.revoke(c.Notice)
 	})
+}
+
+// The messages are a hello, an answer to CREATE with all leases, an early WRITE, and the return of its lease.
+func TestGoldenCreateMessages(t *testing.T) {
+	golden, err := os.ReadFile("testdata/v1.creates")
+	no(t, err)
+	got := controlMessage{Kind: kindHello, Leases: true, Creates: true}.request()
+	answer := createAnswer(77)
+	createOut(answer).EntryValid, createOut(answer).BackingID = 1, grantsWrites
+	got = append(got, answer...)
+	w := newWriteBehind(func(p []byte) error { got = append(got, p...); return nil })
+	synctest.Test(t, func(*testing.T) {
+		w.created(answer)
+		in := &gofuse.WriteIn{InHeader: gofuse.InHeader{Length: uint32(writeHeaders + 1), Opcode: opWrite, Unique: 4, NodeId: 77}, Size: 1}
+		w.forward(append(unsafe.Slice((*byte)(unsafe.Pointer(in)), writeHeaders), 'x'), func([]byte) {})
+		time.Sleep(writeLeaseTime)
+		synctest.Wait()
+	})
+	if !bytes.Equal(got, golden) {
+		t.Errorf("the format has changed: %q", got)
+	}
 }

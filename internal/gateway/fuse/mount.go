@@ -306,8 +306,11 @@ func mountOptions(o Options, asks bool) *gofuse.MountOptions {
 		Logger: log.New(io.Discard, "", 0),
 	}
 	if asks {
-		mo.DisabledCapabilities = gofuse.CAP_READDIRPLUS // it would not believe the attributes
+		mo.ExtraCapabilities |= gofuse.CAP_READDIRPLUS_AUTO // Each entry's attributes cost two read leases.
 		mo.EnableLocks = true
+	}
+	if asks && o.RemoteUser != nil { // The screen refuses the request, also in older releases.
+		mo.DisabledCapabilities = gofuse.CAP_READDIRPLUS
 	}
 	if o.far { // a long message would hold up those behind it
 		mo.MaxWrite, mo.MaxReadAhead = farWrite, farWrite

@@ -518,24 +518,28 @@ func (r *raw) ReadDir(_ <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntry
 	}))
 }
 
-// ReadDirPlus answers READDIRPLUS. The kernel asks so always, for it guesses worse than we
-// do who wants attributes; an entry may come without.
+// ReadDirPlus answers READDIRPLUS, in which an entry may come without attributes. A kernel with the cache lease always asks
+// so, for it guesses worse than we do who wants them.
 func (r *raw) ReadDirPlus(_ <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
 	if in.NodeId == hallID { // without attributes: nothing is opened for them
 		return r.readHall(in.Offset, func(e gofuse.DirEntry) bool { return out.AddDirLookupEntry(e) != nil })
 	}
 	r = r.of(&in.NodeId)
 	defer r.done()
-	dir, since := r.node(in.NodeId), r.heard()
+	dir, since, begun := r.node(in.NodeId), r.heard(), r.leaseClock()
 	add := func(e *fs.Entry, a *fs.Attr) bool {
 		o := out.AddDirLookupEntry(gofuse.DirEntry{Name: e.Name, Ino: e.Ino, Mode: e.Mode, Off: e.Cookie})
-		if o != nil && a != nil {
+		switch {
+		case o == nil, a == nil:
+		case r.asks:
+			r.leaseListed(dir, e.Name, a, begun, o)
+		default:
 			r.entry(a, o)
 			o.SetEntryTimeout(r.named(dir, e.Name, since))
 		}
 		return o != nil
 	}
-	if !r.c.Browsed(dir) {
+	if r.asks && begun.IsZero() || !r.c.Browsed(dir) {
 		return status(r.c.ReadDir(dir, in.Offset, func(e *fs.Entry) bool { return add(e, nil) }))
 	}
 	return status(r.c.ReadDirAttr(dir, in.Offset, add))

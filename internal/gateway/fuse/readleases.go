@@ -13,7 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
-// A mount without the cache lease gets read leases with the answers to LOOKUP and GETATTR, which the kernel orders
+// A mount without the cache lease gets read leases with the answers to LOOKUP, GETATTR and READDIRPLUS, which the kernel orders
 // against notices. Absent names get none, so creating a file never waits for another kernel's directory lock. Data and
 // listings need none: the kernel checks the attributes before it uses them. A relay also gets leases of its own
 // (newfiles.go, newdirs.go, writebehind.go).
@@ -94,6 +94,19 @@ func (r *raw) leaseClock() time.Time {
 		return time.Time{}
 	}
 	return time.Now()
+}
+
+// leaseListed gives an entry of a listing its attributes, but only with leases. Attributes that no revocation follows
+// could make the kernel discard a newer answer to GETATTR.
+func (r *raw) leaseListed(dir uint64, name string, a *fs.Attr, begun time.Time, out *gofuse.EntryOut) {
+	forName, forAttr := r.c.LeaseEntry(dir, name, a, begun)
+	if forName == 0 {
+		r.c.Forget(a.Ino, 1)
+		return
+	}
+	r.entry(a, out)
+	out.SetEntryTimeout(forName)
+	out.SetAttrTimeout(forAttr)
 }
 
 // removeName runs the removal of a name, which ends its read lease.

@@ -124,6 +124,31 @@ func TestRereadRenewsEachNameWithOneRequest(t *testing.T) {
 	}
 }
 
+// Besides these requests, the kernel sends an OPEN, a FLUSH and a RELEASE for each file, which the relay answers.
+func TestFirstReadNeedsOneRequestForAFile(t *testing.T) {
+	p := newPrimary(t)
+	source, files := smallTree(t)
+	shell(t, p.mount(false, Options{}).Dir(), "tar xf "+source+"/t.tar --no-same-owner") // Only an owner needs no ACL.
+	no(t, p.f.Sync(t.Context()))
+	p.restart() // The next opening knows of no recent changes, which would prevent leases.
+	const forDirectories = 40
+	eventually(t, func() error { // On a busy machine, leases may expire during any one try.
+		m := p.mountCounted(t, false, Options{})
+		if n := m.count(func() { shell(t, m.Dir(), "grep -rc '' t") }); n > files+forDirectories {
+			return fmt.Errorf("%d files have taken %d requests", files, n)
+		}
+		return nil
+	})
+}
+
+func TestChangeRevokesLeasesOfListing(t *testing.T) {
+	p := newPrimary(t)
+	reader, writer := p.mountCounted(t, false, Options{}), p.mount(true, Options{})
+	shell(t, reader.Dir(), "mkdir d; echo 1 >d/changed; echo 1 >d/removed; ls d")
+	shell(t, writer.Dir(), "echo 22 >d/changed; rm d/removed")
+	shell(t, reader.Dir(), `test ! -e d/removed && test "$(cat d/changed)" = 22`)
+}
+
 func TestCreateNeedsFewRequests(t *testing.T) {
 	m, n := newPrimary(t).mountCounted(t, false, Options{}), 0
 	dir := m.Dir() + "/a/b/c/d"

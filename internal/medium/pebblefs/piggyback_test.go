@@ -82,3 +82,33 @@ func TestPiggybackPrecedesCommit(t *testing.T) {
 		}
 	}
 }
+
+// Pages whose place in the map has to be read first are refused, because a failed read would stop the index.
+func TestPiggybackNeedsCachedMap(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *mediumtest.Cluster) {
+		v := fstest.New(t, c)
+		defer func() { v.Abort() }()
+		const off = pebblefs.DataStart + 1<<30
+		buf := host.Alloc(atoll.BlockSize)
+		defer buf.Release()
+		copy(buf.Bytes(), "page")
+		runs := []volume.Run{{Buf: buf, Data: buf.Bytes(), Off: off}}
+		check(t, v.WriteRuns(t.Context(), runs))
+		check(t, v.Checkpoint(t.Context()))
+		v.PowerCut(func() {}, rand.New(rand.NewPCG(1, 1)))
+		x, err := pebblefs.OpenIndex(t.Context(), v.Volume, pebblefs.IndexOptions{Pebble: &pebble.Options{}})
+		check(t, err)
+		defer func() {
+			x.Abort()
+			_ = x.Close(context.Background())
+		}()
+		check(t, x.Sync())
+		if x.Piggyback(runs) {
+			t.Fatal("the page is taken although its part of the map is not in memory")
+		}
+		check(t, v.Read(t.Context(), make([]byte, atoll.BlockSize), off))
+		if !x.Piggyback(runs) {
+			t.Error("the page is refused after a read")
+		}
+	})
+}

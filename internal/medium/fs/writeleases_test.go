@@ -1,0 +1,117 @@
+package fs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/atollstore/atoll/internal/base/atoll"
+)
+
+// creator is a mount that asks for write leases.
+type creator struct {
+	*Client
+	t     *testing.T
+	at    Checkpoint
+	files int
+}
+
+func newCreator(t *testing.T, space func() (total, free int64)) (*reopened, *creator) {
+	r := newReopened(t)
+	r.crash(Options{Medium: 7, Epoch: 2, ReadLeases: func() bool { return true }, Space: space})
+	c := &creator{Client: r.Attach(journalOptions()), t: t}
+	c.AcceptLeases(func(_ context.Context, _ ReadLease, removed func()) { removed() })
+	c.at = checkpoint(t, c.Client)
+	return r, c
+}
+
+// create makes a file, and calls meanwhile before it asks for the lease.
+func (c *creator) create(meanwhile func(name string)) (ino uint64, leased bool) {
+	c.files++
+	name, begun := fmt.Sprint(c.files), time.Now()
+	a, err := c.Make(Root, name, Make{})
+	no(c.t, err)
+	c.LeaseCreated(&a, begun)
+	if meanwhile != nil {
+		meanwhile(name)
+	}
+	return a.Ino, c.LeaseWrites(Root, a.Ino)
+}
+
+func TestOverdueWriteLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c := newCreator(t, nil)
+		ino, _ := c.create(nil)
+		c.Abandon()
+		begun := time.Now()
+		err := r.Freeze(t.Context(), func(context.Context) error { return nil })
+		if took := time.Since(begun); !errors.Is(err, atoll.ErrUnavailable) || took < atoll.LiveMountGrace || !c.Recoverable() {
+			t.Fatalf("after %v a snapshot returns %v; the mount can recover: %t", took, err, c.Recoverable())
+		}
+		_, err = r.Attach(ClientOptions{}).Attr(ino)
+		no(t, errors.Join(err, r.Freeze(t.Context(), func(context.Context) error { return nil })))
+		back, err := r.Recover(c.at, journalOptions())
+		no(t, err)
+		defer back.Close()
+		if err := back.Replay(0, func() {}); !errors.Is(err, ErrNoSession) {
+			t.Errorf("the mount may replay its changes after another client has read the file: %v", err)
+		}
+	})
+}
+
+func TestWriteLeaseExcludesOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c := newCreator(t, nil)
+		other := r.Attach(journalOptions())
+		other.AcceptLeases(func(_ context.Context, _ ReadLease, removed func()) { removed() })
+		checkpoint(t, other)
+		var seen Attr
+		lookUp := func(name string) { seen, _ = other.Lookup(Root, name) } // An error shows below.
+		lease := func(name string) time.Duration {
+			_, d := other.LeaseEntry(Root, name, &seen, time.Now())
+			return d
+		}
+		if _, leased := c.create(func(name string) { lookUp(name); lease(name) }); leased {
+			t.Error("a write lease is granted beside a read lease")
+		}
+		if _, leased := c.create(lookUp); !leased || lease("2") != 0 {
+			t.Errorf("a read lease is granted beside a write lease (%t)", leased)
+		}
+		if _, leased := c.create(func(name string) { no(t, other.Unlink(Root, name)) }); leased {
+			t.Error("a write lease is granted on a file that another client has changed")
+		}
+	})
+}
+
+func TestWriteLeasesSetSpaceAside(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var free atomic.Int64
+		free.Store(1 << 30)
+		r, c := newCreator(t, func() (int64, int64) { return 0, free.Load() })
+		ino, leases := uint64(0), 0
+		for last, leased := c.create(nil); leased && leases <= maxWriteLeases; last, leased = c.create(nil) {
+			ino, leases = last, leases+1
+		}
+		if leases != maxClientWriteLeases {
+			t.Fatalf("a client has %d write leases", leases)
+		}
+		free.Store(maxClientWriteLeases * WriteLeaseBytes)
+		time.Sleep(purseAge)
+		if _, err := r.Attach(ClientOptions{}).Make(Root, "other", Make{}); !errors.Is(err, ErrNoSpace) {
+			t.Errorf("another client takes the space of the leases: %v", err)
+		}
+		no(t, c.Write(t.Context(), ino, make([]byte, WriteLeaseBytes), 0, false))
+		if err := c.Write(t.Context(), ino, []byte{1}, WriteLeaseBytes, false); !errors.Is(err, ErrNoSpace) {
+			t.Errorf("a write beyond the lease: %v", err)
+		}
+		c.EndWriteLeases()
+		time.Sleep(purseAge)
+		if _, leased := c.create(nil); leased {
+			t.Error("a write lease is granted although space is short")
+		}
+	})
+}
