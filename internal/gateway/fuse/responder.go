@@ -35,7 +35,9 @@ func requestID(p []byte) uint64 { return binary.NativeEndian.Uint64(p[8:]) }
 func isForget(op uint32) bool   { return op == opForget || op == opForgetMany }
 
 // readsFile reports whether the answer to a request has a file's data or size.
-func readsFile(op uint32) bool { return op == opRead || op == opGetAttr || op == opLookup || op == opReadDirPlus }
+func readsFile(op uint32) bool {
+	return op == opRead || op == opGetAttr || op == opLookup || op == opReadDirPlus
+}
 
 // mayPostpone reports whether a request of a kind may wait for something and has changed nothing until then.
 func mayPostpone(op uint32) bool {

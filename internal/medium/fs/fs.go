@@ -418,7 +418,9 @@ func (f *FS) Freeze(ctx context.Context, fn func(context.Context) error) error {
 	if err := f.index.prepare(); err != nil {
 		return err
 	}
-	if err := f.awaitAllWrites(); err != nil {
+	resume, err := f.suspendWriteLeases()
+	defer resume()
+	if err != nil {
 		return err
 	}
 	if err := f.Sync(ctx); err != nil { // most of it, while others go on

@@ -84,6 +84,7 @@ type leaseTable struct {
 	overflow time.Time // A change at this time is missing from changes.
 	late     []lateRevocation
 	writes   []*writeLease
+	freezes  int // So many snapshots are under way.
 }
 
 // holder returns a client's record, which it adds if necessary.

@@ -52,7 +52,7 @@ func (c *Client) LeaseWrites(dir, ino uint64) bool {
 	defer f.updateClaim()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if h := t.holders[c.id]; h == nil || !h.leases[key].undisputed() || len(t.writes) == maxWriteLeases {
+	if h := t.holders[c.id]; h == nil || !h.leases[key].undisputed() || len(t.writes) == maxWriteLeases || t.freezes > 0 {
 		return false
 	}
 	for id, h := range t.holders {
@@ -176,14 +176,21 @@ func (c *Client) awaitWriteLeases(wanted func(*writeLease) bool) {
 	}
 }
 
-// awaitAllWrites is awaitWrites for a snapshot.
-func (f *FS) awaitAllWrites() error {
+// suspendWriteLeases waits for the end of all write leases. No new one is granted until resume, which the caller also
+// calls after an error. Otherwise a snapshot of several media could have what a program did after a write that it lacks.
+func (f *FS) suspendWriteLeases() (resume func(), err error) {
+	count := func(n int) {
+		f.leases.mu.Lock()
+		defer f.leases.mu.Unlock()
+		f.leases.freezes += n
+	}
+	count(1)
 	for _, l := range f.writeLeases(func(*writeLease) bool { return true }) {
-		if err := f.awaitReturn(l); err != nil {
-			return err
+		if err = f.awaitReturn(l); err != nil {
+			break
 		}
 	}
-	return nil
+	return func() { count(-1) }, err
 }
 
 func (f *FS) writeLeases(wanted func(*writeLease) bool) (list []*writeLease) {

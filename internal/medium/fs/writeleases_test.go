@@ -87,6 +87,22 @@ func TestWriteLeaseExcludesOthers(t *testing.T) {
 	})
 }
 
+func TestSnapshotSuspendsWriteLeases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c := newCreator(t, nil)
+		c.create(nil)
+		done := make(chan error)
+		go func() { done <- r.Freeze(t.Context(), func(context.Context) error { return nil }) }()
+		synctest.Wait()
+		_, during := c.create(nil)
+		c.EndWriteLeases()
+		no(t, <-done)
+		if _, after := c.create(nil); during || !after {
+			t.Errorf("a write lease is granted during a snapshot: %t, and after it: %t", during, after)
+		}
+	})
+}
+
 func TestWriteLeasesSetSpaceAside(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var free atomic.Int64
