@@ -70,6 +70,7 @@ func parts() []part {
 		{rigScenario("links peers", (*versionsBench).linkPeers), 5, 3 * time.Second, nil},
 		{rigScenario("links six", (*versionsBench).sixServers), 5, 4 * time.Second, nil},
 		{rigScenario("links gateway", (*versionsBench).throughGateway), 1, 2 * time.Second, nil},
+		{rigScenario("commits", (*versionsBench).commits), 5, 2 * time.Second, nil},
 		{scenario{"idle servers", (*versionsBench).idleServers}, 1, 5 * time.Minute, nil},
 	}
 	for _, s := range scenarios {
