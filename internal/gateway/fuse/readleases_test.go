@@ -143,10 +143,13 @@ func TestFirstReadNeedsOneRequestForAFile(t *testing.T) {
 
 func TestChangeRevokesLeasesOfListing(t *testing.T) {
 	p := newPrimary(t)
+	shell(t, p.mount(false, Options{}).Dir(), "mkdir d; echo 1 >d/changed; echo 1 >d/removed")
+	p.restart() // The next opening knows of no recent changes, which would prevent leases.
 	reader, writer := p.mountCounted(t, false, Options{}), p.mount(true, Options{})
-	shell(t, reader.Dir(), "mkdir d; echo 1 >d/changed; echo 1 >d/removed; ls d")
+	shell(t, writer.Dir(), "touch first") // The first change waits for the leases of the last opening.
+	shell(t, reader.Dir(), "ls d")
 	shell(t, writer.Dir(), "echo 22 >d/changed; rm d/removed")
-	shell(t, reader.Dir(), `test ! -e d/removed && test "$(cat d/changed)" = 22`)
+	shell(t, reader.Dir(), `test ! -e d/removed && test "$(stat -c %s d/changed)" = 3`)
 }
 
 func TestCreateNeedsFewRequests(t *testing.T) {

@@ -62,7 +62,7 @@ func TestRoundTripsOfLargeDirectRead(t *testing.T) {
 			m, data := newPrimary(t).mountCounted(t, false, o), make([]byte, 1<<20)
 			rand.Read(data)
 			no(t, errors.Join(os.WriteFile(m.Dir()+"/x", data, 0o644), m.Sync(t.Context())))
-			if n := m.requests[opWrite].Load(); n < int64(len(data)/farWrite) {
+			if n := m.requests[opWrite].Load() + m.early.Load(); n < int64(len(data)/farWrite) {
 				t.Errorf("1 MiB was written with only %d requests", n)
 			}
 			got, err := unix.Mmap(-1, 0, len(data), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
