@@ -306,8 +306,11 @@ func mountOptions(o Options, asks bool) *gofuse.MountOptions {
 		Logger: log.New(io.Discard, "", 0),
 	}
 	if asks {
-		mo.DisabledCapabilities = gofuse.CAP_READDIRPLUS // it would not believe the attributes
+		mo.ExtraCapabilities |= gofuse.CAP_READDIRPLUS_AUTO // Each entry's attributes cost two read leases.
 		mo.EnableLocks = true
+	}
+	if asks && o.RemoteUser != nil { // The screen refuses the request, also in older releases.
+		mo.DisabledCapabilities = gofuse.CAP_READDIRPLUS
 	}
 	if o.far { // a long message would hold up those behind it
 		mo.MaxWrite, mo.MaxReadAhead = farWrite, farWrite
@@ -672,6 +675,8 @@ type raw struct {
 	life    context.Context // of the mount
 	waits   context.Context // of requests for locks; a pause ends it
 	files   atomic.Uint64   // the number of the last file that was opened
+
+	leasesDirs, leasesWrites atomic.Bool // The relay takes these leases; see newdirs.go and writebehind.go.
 
 	pages      *pageCache // pages is nil with the lease, and where nothing can change.
 	pageSize   int        // The kernel's pages have this many bytes.

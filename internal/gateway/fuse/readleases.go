@@ -13,10 +13,10 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
-// A mount without the cache lease gets read leases with the answers to LOOKUP and GETATTR, which the kernel orders
+// A mount without the cache lease gets read leases with the answers to LOOKUP, GETATTR and READDIRPLUS, which the kernel orders
 // against notices. Absent names get none, so creating a file never waits for another kernel's directory lock. Data and
 // listings need none: the kernel checks the attributes before it uses them. A relay also gets leases of its own
-// (newfiles.go).
+// (newfiles.go, newdirs.go, writebehind.go).
 
 // revoker tracks the running revocations of a mount.
 type revoker struct {
@@ -96,6 +96,19 @@ func (r *raw) leaseClock() time.Time {
 	return time.Now()
 }
 
+// leaseListed gives an entry of a listing its attributes, but only with leases. Attributes that no revocation follows
+// could make the kernel discard a newer answer to GETATTR.
+func (r *raw) leaseListed(dir uint64, name string, a *fs.Attr, begun time.Time, out *gofuse.EntryOut) {
+	forName, forAttr := r.c.LeaseEntry(dir, name, a, begun)
+	if forName == 0 {
+		r.c.Forget(a.Ino, 1)
+		return
+	}
+	r.entry(a, out)
+	out.SetEntryTimeout(forName)
+	out.SetAttrTimeout(forAttr)
+}
+
 // removeName runs the removal of a name, which ends its read lease.
 func (r *raw) removeName(dir uint64, name string, remove func(uint64, string) error) gofuse.Status {
 	r.notices.names.take(dir, name)
@@ -122,7 +135,9 @@ func (c *remote) revoke(ctx context.Context, notice []byte) unix.Errno {
 // revoke gives the kernel a notice. One about a name may wait for answers that come behind it. One about attributes
 // takes no page or directory lock, and must reach the kernel before those answers.
 func (r *relay) revoke(c controlMessage) {
-	r.fresh.revoke(c.Notice)
+	if r.fresh.revoke(c.Notice); isAttrNotice(c.Notice) {
+		r.dirs.drop(binary.NativeEndian.Uint64(c.Notice[replyHeader:]))
+	}
 	write := sync.OnceValue(func() unix.Errno { return r.m.notify(c.Notice) })
 	if isAttrNotice(c.Notice) && !isClosed(r.ended) {
 		_ = write() // The helper sends the result.

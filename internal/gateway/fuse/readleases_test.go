@@ -26,10 +26,17 @@ type countedRelay struct {
 	old      bool        // The relay does not ask for read leases, like those of release 0.2.0.
 	silent   atomic.Bool // The results of calls are lost.
 	requests [64]atomic.Int64
+	early    atomic.Int64 // Nobody waits for these requests, and the other counts leave them out.
 }
 
 func (c *countedRelay) Write(p []byte) (int, error) {
-	if op := opcode(p); int(op) < len(c.requests) {
+	op := opcode(p)
+	if op == opReturn && requestID(p) != 0 {
+		op = opFlush
+	}
+	if int(op) < len(c.requests) && isEarly(p) {
+		c.early.Add(1)
+	} else if int(op) < len(c.requests) {
 		c.requests[op].Add(1)
 	} else if c.silent.Load() && bytes.Contains(p, []byte(kindResult)) {
 		return len(p), nil
@@ -115,6 +122,34 @@ func TestRereadRenewsEachNameWithOneRequest(t *testing.T) {
 	if n := m.requests[opLookup].Load(); n < files {
 		t.Errorf("only %d of %d names have expired", n, files)
 	}
+}
+
+// Besides these requests, the kernel sends an OPEN, a FLUSH and a RELEASE for each file, which the relay answers.
+func TestFirstReadNeedsOneRequestForAFile(t *testing.T) {
+	p := newPrimary(t)
+	source, files := smallTree(t)
+	shell(t, p.mount(false, Options{}).Dir(), "tar xf "+source+"/t.tar --no-same-owner") // Only an owner needs no ACL.
+	no(t, p.f.Sync(t.Context()))
+	p.restart() // The next opening knows of no recent changes, which would prevent leases.
+	const forDirectories = 40
+	eventually(t, func() error { // On a busy machine, leases may expire during any one try.
+		m := p.mountCounted(t, false, Options{})
+		if n := m.count(func() { shell(t, m.Dir(), "grep -rc '' t") }); n > files+forDirectories {
+			return fmt.Errorf("%d files have taken %d requests", files, n)
+		}
+		return nil
+	})
+}
+
+func TestChangeRevokesLeasesOfListing(t *testing.T) {
+	p := newPrimary(t)
+	shell(t, p.mount(false, Options{}).Dir(), "mkdir d; echo 1 >d/changed; echo 1 >d/removed")
+	p.restart() // The next opening knows of no recent changes, which would prevent leases.
+	reader, writer := p.mountCounted(t, false, Options{}), p.mount(true, Options{})
+	shell(t, writer.Dir(), "touch first") // The first change waits for the leases of the last opening.
+	shell(t, reader.Dir(), "ls d")
+	shell(t, writer.Dir(), "echo 22 >d/changed; rm d/removed")
+	shell(t, reader.Dir(), `test ! -e d/removed && test "$(stat -c %s d/changed)" = 3`)
 }
 
 func TestCreateNeedsFewRequests(t *testing.T) {

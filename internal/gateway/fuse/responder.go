@@ -35,7 +35,9 @@ func requestID(p []byte) uint64 { return binary.NativeEndian.Uint64(p[8:]) }
 func isForget(op uint32) bool   { return op == opForget || op == opForgetMany }
 
 // readsFile reports whether the answer to a request has a file's data or size.
-func readsFile(op uint32) bool { return op == opRead || op == opGetAttr || op == opLookup }
+func readsFile(op uint32) bool {
+	return op == opRead || op == opGetAttr || op == opLookup || op == opReadDirPlus
+}
 
 // mayPostpone reports whether a request of a kind may wait for something and has changed nothing until then.
 func mayPostpone(op uint32) bool {
@@ -296,8 +298,19 @@ func (s *responder) answer(p, head, data []byte) {
 			s.link.onPostponed(p)
 		}
 	default:
+		s.raw.grantLeases(p, head[:min(n, len(head))])
 		s.link.reply(head[:min(n, len(head))], data[:max(n-len(head), 0)])
 	}
+}
+
+// run returns the library's answer to a request that asks for no data.
+func (s *responder) run(p []byte) []byte {
+	out := make([]byte, replyBufferSize)
+	n, st := s.execute(p, out, nil)
+	if !st.Ok() || n < replyHeader {
+		return replyTo(requestID(p), unix.Errno(st), nil)
+	}
+	return out[:n]
 }
 
 // execute has the library run a request, and commits what that has changed.
@@ -365,6 +378,7 @@ func (s *responder) park() (*ticket, error) {
 	if r.life.Err() != nil {
 		return nil, fmt.Errorf("requests or notices did not finish: %w", atoll.ErrTimeout)
 	}
+	r.c.EndWriteLeases()
 	locked, uncached := r.c.Locked(), !r.c.HasReadLeases()
 	id, from, err := r.c.ParkRecoverable(r.notices.untold())
 	if err != nil {
