@@ -105,6 +105,8 @@ func (m *Medium) follow(ctx context.Context) error {
 			var rec catalog.Medium
 			if rec, err = m.opts.Catalog.Medium(ctx, m.id); err == nil && rec.State != before {
 				err = fmt.Errorf("medium %v is in state %q now: %w", m.id, rec.State, atoll.ErrFenced)
+				// The head now names a session that lives on, which would keep others from deleting or opening the medium.
+				err = errors.Join(err, m.own.leave(ctx, atoll.UUID{}, false))
 			}
 		}
 		switch {
