@@ -15,10 +15,11 @@ import (
 // formatLevel is the newest format level that this program's server supports.
 const formatLevel = catalog.Level
 
-// raiseProcs gives the process as many threads as a server wants.
+// raiseProcs gives the process as many threads as a server wants. Go's default is the number of cores, or the
+// cgroup's CPU limit if that is less.
 func raiseProcs() {
-	if runtime.GOMAXPROCS(0) < server.Procs() && os.Getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS(server.Procs())
+	if os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(server.Procs(runtime.GOMAXPROCS(0)))
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -541,10 +540,10 @@ func (c *Config) has(role string) bool {
 	return false
 }
 
-// Procs returns the GOMAXPROCS to run with: twice the cores and at least four,
+// Procs returns the GOMAXPROCS to run with on so many cores: twice the cores and at least four,
 // because goroutines in short blocking system calls hold on to their processor
 // and would starve those that fill the next batch.
-func Procs() int { return max(4, procsPerCore*runtime.NumCPU()) }
+func Procs(cores int) int { return max(4, procsPerCore*cores) }
 
 const procsPerCore = 2
 
