@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -325,6 +327,39 @@ func TestOneBadStripeEndsItsConnection(t *testing.T) {
 			})
 		}
 	}
+}
+
+// slowLog lets all other goroutines run at each line.
+type slowLog struct{}
+
+func (slowLog) Write(p []byte) (int, error) {
+	time.Sleep(time.Millisecond)
+	return len(p), nil
+}
+
+func TestClosedStripesDoNotHideTheCause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := openStripes(t)
+		synctest.Wait()
+		r.client.links[0].o.log = slog.New(slog.NewTextHandler(slowLog{}, &slog.HandlerOptions{Level: slog.LevelDebug}))
+		node, hold := r.nodes[1], make(chan struct{})
+		defer close(hold)
+		node.mu.Lock()
+		node.hold = hold
+		node.mu.Unlock()
+		waiting := make(chan error)
+		go func() { waiting <- r.read(t.Context(), 1) }()
+		synctest.Wait()
+		node.mu.Lock()
+		node.hold = nil
+		node.mu.Unlock()
+		r.dialed()[0].damages.Store(true)
+		for _, err := range []error{r.read(t.Context(), 15), <-waiting} {
+			if !errors.Is(err, ErrInterrupted) || !strings.Contains(err.Error(), "checksum") {
+				t.Errorf("after a damaged answer: %v", err)
+			}
+		}
+	})
 }
 
 // While one piece is missing, the server takes one from each other stripe and no more.

@@ -93,7 +93,8 @@ func (c *conn) dialStripe(index int) error {
 	added := c.stripes.add(index, raw, stream, func(err error) {
 		closed(false)
 		// A server that stops closes its stripes in order, and its last answers may still be on their way.
-		if !errors.Is(err, io.EOF) {
+		// A connection that has ended has a cause of its own.
+		if !errors.Is(err, io.EOF) && c.stripes.ctx.Err() == nil {
 			c.kill(c.unreachable(err))
 		}
 	})
