@@ -54,6 +54,9 @@ func (v *Volume) Read(ctx context.Context, p []byte, off int64) error {
 			if err := v.check("read", off, n, false); err != nil {
 				return err
 			}
+			if err := ctx.Err(); err != nil { // After a forfeited loan, a disk may still be verifying p.
+				return fmt.Errorf("read %d bytes at %d: %w: %w", n, off, atoll.ErrTimeout, err)
+			}
 		}
 	}
 	v.stats.reads.Add(1)
