@@ -225,7 +225,7 @@ func (c *conn) adjustClaim(moved bool) {
 	m, p := &c.mem, &c.parser
 	if c.end() == 0 {
 		m.paused, m.overruns, m.largest = false, 0, 0
-		if m.discard {
+		if m.discard && !c.closed { // The descriptor may have been reused.
 			c.shutdownTransport()
 		}
 	}

@@ -137,5 +137,6 @@ func (c *conn) dropSent() {
 
 // copyUnsent returns all output that was not sent.
 func (c *conn) copyUnsent() []byte {
+	c.awaitWrite()
 	return append(slices.Concat(c.older.list...), c.out...)[c.sent-c.older.start:]
 }

@@ -121,14 +121,15 @@ func (l *loop) planTurns(batch []*conn) []*turn {
 
 // run takes the database's turn, and runs requests until the round's time is over. It may be called on any thread.
 func (t *turn) run(l *loop) {
-	if t.tx = t.o.DB.TryEnter(); t.tx == nil {
-		return
-	}
+	t.last = t.conns[0]
 	defer func() {
 		if t.fault = recover(); t.fault != nil {
 			l.s.log.Debug("a command failed in a parallel turn", "stack", string(debug.Stack()))
 		}
 	}()
+	if t.tx = t.o.DB.TryEnter(); t.tx == nil { // This may rewrite a worn collection, and so panic like a command.
+		return
+	}
 	for _, c := range t.conns {
 		if t.last = c; t.tx.Cold() || !t.runRequests(c) { // The loop reads ahead for a database that waits for its disk.
 			break
@@ -218,7 +219,9 @@ func (t *turn) finishLast(l *loop) {
 	c := t.last
 	switch {
 	case t.fault != nil:
-		l.at, l.tx, c.failures = t.o.DB, t.tx, nil
+		if c.failures = nil; t.tx != nil {
+			l.at, l.tx = t.o.DB, t.tx
+		}
 		defer c.survive()
 		panic(t.fault)
 	case t.name != nil:

@@ -27,7 +27,8 @@ type writeBatch struct {
 func (c *conn) mayWriteBehind() bool {
 	short := c.sent == 0 && c.older.end == 0 && len(c.out) > 0 && len(c.out) <= uncountedBytes
 	idle := !c.more && len(c.parser.rest) == 0 && c.long.going == nil && !c.partlyAnswered() && !c.mem.paused
-	return short && idle && c.muxed == nil && c.write.batch == nil && !c.closed && !c.cut && !c.leaving
+	redirects := c.tracker != nil && c.tracker.target != nil // An invalidation on another socket would overtake the reply (Q7).
+	return short && idle && !redirects && c.muxed == nil && c.write.batch == nil && !c.closed && !c.cut && !c.leaving
 }
 
 // flushAll flushes connections whose output is durable, on threads if they are enough.
