@@ -100,7 +100,7 @@ func (r *raw) leaseClock() time.Time {
 // could make the kernel discard a newer answer to GETATTR.
 func (r *raw) leaseListed(dir uint64, name string, a *fs.Attr, begun time.Time, out *gofuse.EntryOut) {
 	forName, forAttr := r.c.LeaseEntry(dir, name, a, begun)
-	if forName == 0 {
+	if forAttr == 0 { // Otherwise the kernel must get the attributes, because fs.LeaseAttr takes it to know them.
 		r.c.Forget(a.Ino, 1)
 		return
 	}

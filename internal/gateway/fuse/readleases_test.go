@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/base/atoll"
@@ -150,6 +151,27 @@ func TestChangeRevokesLeasesOfListing(t *testing.T) {
 	shell(t, reader.Dir(), "ls d")
 	shell(t, writer.Dir(), "echo 22 >d/changed; rm d/removed")
 	shell(t, reader.Dir(), `test ! -e d/removed && test "$(stat -c %s d/changed)" = 3`)
+}
+
+// The primary has recorded the lease on the attributes, although the name gets none.
+func TestListingOfBusyDirGivesLeasedAttributes(t *testing.T) {
+	p := newPrimary(t)
+	r, other := p.mount(false, Options{}).raw, p.f.Attach(fs.ClientOptions{})
+	defer other.Close()
+	a, err := r.c.Make(fs.Root, "x", fs.Make{Mode: 0o600})
+	no(t, err)
+	n := 0
+	eventually(t, func() error { // On a busy machine, a try may take too long for a lease.
+		n++
+		_, err := other.Make(fs.Root, fmt.Sprint(n), fs.Make{})
+		no(t, err)
+		var out gofuse.EntryOut
+		r.c.Hold(a.Ino)
+		if r.leaseListed(fs.Root, "x", &a, time.Now(), &out); out.AttrTimeout() == 0 || out.EntryTimeout() != 0 {
+			return fmt.Errorf("the attributes have the timeout %v, and the name %v", out.AttrTimeout(), out.EntryTimeout())
+		}
+		return nil
+	})
 }
 
 func TestCreateNeedsFewRequests(t *testing.T) {

@@ -138,6 +138,9 @@ func (c *remote) silence() time.Duration {
 // deliver takes a message of the relay.
 func (c *remote) deliver(p []byte) error {
 	c.heard = time.Now()
+	if c.responder != nil {
+		c.responder.raw.c.NoteHeard(c.heard)
+	}
 	switch {
 	case c.responder != nil && c.responder.recovery != nil:
 		return c.recover(p)

@@ -418,7 +418,7 @@ func (f *FS) Freeze(ctx context.Context, fn func(context.Context) error) error {
 	if err := f.index.prepare(); err != nil {
 		return err
 	}
-	resume, err := f.suspendWriteLeases()
+	resume, err := f.suspendWriteLeases(ctx)
 	defer resume()
 	if err != nil {
 		return err

@@ -53,7 +53,7 @@ func (c *Client) Object(ino uint64) (Object, error) {
 // durable, so that a crash cannot take back what a reader has seen.
 func (c *Client) FindObject(parent uint64, name string) (Object, error) {
 	defer c.f.did(opLookup, time.Now())
-	c.awaitWritesIn(parent)
+	c.awaitWritesTo(parent, name)
 	f := c.f
 	if err := f.enter(); err != nil {
 		return Object{}, err

@@ -372,7 +372,8 @@ func (t *leaseTable) sweep() {
 			}
 		}
 		h.leases = shrunk(h.leases, leases)
-		if h.invalidate == nil && len(h.leases) == 0 && now.After(h.inherited) && now.After(h.barred) {
+		writing := slices.ContainsFunc(t.writes, func(l *writeLease) bool { return l.holder.id == id }) // Changes must still wait.
+		if h.invalidate == nil && len(h.leases) == 0 && !writing && now.After(h.inherited) && now.After(h.barred) {
 			delete(t.holders, id)
 		}
 	}

@@ -55,6 +55,7 @@ type recoverable struct {
 	crashed    atomic.Int64  // crashed is the time of the crash or the last replay (Unix nanoseconds), or 0.
 	lostAt     atomic.Int64  // lostAt is the time of the first crash since the last recovery.
 	silence    atomic.Int64  // silence is the duration that NoteSilence recorded.
+	heard      atomic.Int64  // heard is the time that NoteHeard recorded.
 	replay     atomic.Pointer[replay]
 	disconnect func() // disconnect is guarded by recoveries.mu, and nil while the session is not served.
 }
@@ -330,6 +331,9 @@ func (c *Client) needsToken() bool { return c.HasLease() || len(c.Locked()) > 0 
 
 // Sync is FS.Sync for a program that relies on it.
 func (c *Client) Sync(ctx context.Context) error {
+	if err := c.awaitOthersWrites(ctx); err != nil {
+		return err
+	}
 	if err := c.announce(); err != nil { // An interrupted replay could undo what this sync has promised.
 		return err
 	}

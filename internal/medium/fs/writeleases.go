@@ -14,7 +14,7 @@ import (
 // their way here. Their space is set aside with the lease. The mount returns the lease unasked, a moment later, and
 // other clients wait for that before they read or change the file (F19).
 //
-// Time does not end a write lease, because it does not deliver the changes. If the mount stays away for its grace
+// Time does not end a write lease, because it does not deliver the changes. If the mount stays silent for its grace
 // period, a client that needs the file takes away its right to replay them. A snapshot fails instead.
 
 const (
@@ -41,12 +41,13 @@ type writeLease struct {
 }
 
 // LeaseWrites reports whether the client gets a write lease on a file that it has just created in a directory, and on
-// which it has a lease from LeaseCreated. There are none with quotas, or where space is short.
+// which it has a lease from LeaseCreated. There are none with quotas, where space is short, or beside a client
+// with the cache lease, whose kernel would not wait for them.
 func (c *Client) LeaseWrites(dir, ino uint64) bool {
 	const margin = maxWriteLeases * WriteLeaseBytes
 	f, t, key := c.f, &c.f.leases, LeaseKey{Ino: ino}
 	hasSpace := !f.quotas.any.Load() && !f.dirty.stuck() && f.purse.has(margin) && f.vol.HasSpace(margin)
-	if !hasSpace || !c.Recoverable() {
+	if !hasSpace || !c.Recoverable() || f.clients.lessee.Load() != nil {
 		return false
 	}
 	defer f.updateClaim()
@@ -164,13 +165,33 @@ func (c *Client) awaitWritesIn(dir uint64) {
 	c.awaitWriteLeases(func(l *writeLease) bool { return l.dir == dir })
 }
 
+// awaitWritesTo is awaitWrites for the file that a name means.
+func (c *Client) awaitWritesTo(dir uint64, name string) {
+	if c.f.purse.leased.Load() == 0 {
+		return
+	}
+	for _, key := range c.entryKeys(dir, name, false) {
+		c.awaitWrites(key.Ino)
+	}
+}
+
+// awaitOthersWrites waits for the write leases of all other mounts. One that is cut off keeps its right to replay.
+func (c *Client) awaitOthersWrites(ctx context.Context) error {
+	for _, l := range c.f.writeLeases(func(l *writeLease) bool { return l.holder.id != c.id }) {
+		if err := c.f.awaitReturn(ctx, l); err != nil && err != errChangesAway {
+			return err
+		}
+	}
+	return nil
+}
+
 func (c *Client) awaitWriteLeases(wanted func(*writeLease) bool) {
 	f := c.f
 	if c == f.trash.c || c.Recovering() { // The trash works within the holder's own calls, and a replay holds up the holder's.
 		return
 	}
 	for _, l := range f.writeLeases(wanted) {
-		if l.holder.id != c.id && f.awaitReturn(l) == errChangesAway {
+		if l.holder.id != c.id && f.awaitReturn(context.Background(), l) == errChangesAway {
 			l.holder.dropUnsent()
 		}
 	}
@@ -178,7 +199,7 @@ func (c *Client) awaitWriteLeases(wanted func(*writeLease) bool) {
 
 // suspendWriteLeases waits for the end of all write leases. No new one is granted until resume, which the caller also
 // calls after an error. Otherwise a snapshot of several media could have what a program did after a write that it lacks.
-func (f *FS) suspendWriteLeases() (resume func(), err error) {
+func (f *FS) suspendWriteLeases(ctx context.Context) (resume func(), err error) {
 	count := func(n int) {
 		f.leases.mu.Lock()
 		defer f.leases.mu.Unlock()
@@ -186,7 +207,7 @@ func (f *FS) suspendWriteLeases() (resume func(), err error) {
 	}
 	count(1)
 	for _, l := range f.writeLeases(func(*writeLease) bool { return true }) {
-		if err = f.awaitReturn(l); err != nil {
+		if err = f.awaitReturn(ctx, l); err != nil {
 			break
 		}
 	}
@@ -208,11 +229,13 @@ func (f *FS) writeLeases(wanted func(*writeLease) bool) (list []*writeLease) {
 }
 
 // awaitReturn waits until a write lease has ended. It returns errChangesAway if that is overdue.
-func (f *FS) awaitReturn(l *writeLease) error {
+func (f *FS) awaitReturn(ctx context.Context, l *writeLease) error {
 	for !f.overdue(l) {
 		select {
 		case <-l.ended:
 			return nil
+		case <-ctx.Done():
+			return ctx.Err()
 		case <-time.After(writeLeasePoll):
 		}
 		if f.Ended() {
@@ -222,13 +245,16 @@ func (f *FS) awaitReturn(l *writeLease) error {
 	return errChangesAway
 }
 
+// NoteHeard records that a message of the client's mount has arrived. The return of a write lease may be queued behind it.
+func (c *Client) NoteHeard(at time.Time) { c.session.heard.Store(at.UnixNano()) }
+
 // overdue counts only time in which the mount could have reached this primary.
 func (f *FS) overdue(l *writeLease) bool {
 	now, limit := time.Now(), atoll.LiveMountGrace
 	age := min(now.Sub(l.granted), f.sinceOutage(now))
 	f.leases.mu.Lock()
 	defer f.leases.mu.Unlock()
-	if l.returned {
+	if l.returned || now.Sub(time.Unix(0, l.holder.session.heard.Load())).Abs() <= limit {
 		limit = MaxPause
 	}
 	return age > limit && slices.Contains(f.leases.writes, l)

@@ -131,3 +131,75 @@ func TestWriteLeasesSetSpaceAside(t *testing.T) {
 		}
 	})
 }
+
+// The records of the mount's read leases are gone long before its write lease is overdue.
+func TestChangesWaitForWriteLeaseOfLostMount(t *testing.T) {
+	for name, change := range map[string]func(c *Client, ino uint64) error{
+		"write":  func(c *Client, ino uint64) error { return c.Write(context.Background(), ino, []byte{1}, 0, false) },
+		"rename": func(c *Client, _ uint64) error { return c.Rename(Root, "1", Root, "2", 0) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, c := newCreator(t, nil)
+			ino, _ := c.create(nil)
+			c.AcceptLeases(nil)
+			c.Abandon()
+			time.Sleep(atoll.LiveMountGrace / 2)
+			r.leases.sweep()
+			if no(t, change(r.Attach(ClientOptions{}), ino)); c.Recoverable() {
+				t.Errorf("the mount may replay its changes after another client's %s", name)
+			}
+		})
+	}
+}
+
+func TestSlowMountKeepsWriteLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c := newCreator(t, nil)
+		ino, _ := c.create(nil)
+		done := make(chan error, 1)
+		go func() { _, err := r.Attach(ClientOptions{}).Attr(ino); done <- err }()
+		for range 4 {
+			time.Sleep(atoll.LiveMountGrace / 2)
+			c.NoteHeard(time.Now())
+		}
+		if len(done) > 0 || !c.Recoverable() {
+			t.Error("a mount whose messages keep arriving has lost its changes")
+		}
+		c.ReturnWriteLease(ino)(true)
+		no(t, <-done)
+	})
+}
+
+func TestWhoWaitsForWriteLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c := newCreator(t, nil)
+		other := r.Attach(ClientOptions{})
+		_, err := other.Make(Root, "old", Make{})
+		no(t, err)
+		c.create(nil)
+		begun := time.Now()
+		if _, err = other.FindObject(Root, "old"); err != nil || time.Since(begun) >= atoll.LiveMountGrace {
+			t.Fatalf("another object of the directory takes %v: %v", time.Since(begun), err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err = r.Freeze(ctx, func(context.Context) error { return nil }); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a snapshot outlasts its deadline: %v", err)
+		}
+		if no(t, other.Sync(t.Context())); time.Since(begun) < atoll.LiveMountGrace || !c.Recoverable() {
+			t.Errorf("a sync of everything ends after %v; the mount can recover: %t", time.Since(begun), c.Recoverable())
+		}
+	})
+}
+
+func TestNoWriteLeaseBesideCacheLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c := newCreator(t, nil)
+		if !r.Attach(ClientOptions{}).Lease(func() {}) {
+			t.Fatal("the cache lease is refused")
+		}
+		if _, leased := c.create(nil); leased {
+			t.Error("a write lease is granted")
+		}
+	})
+}
